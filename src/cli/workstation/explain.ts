@@ -2,12 +2,10 @@
 
 import type { ClusterStatus, ClusterVip } from '../../daemon/status/cluster/types.ts';
 import { serviceItem } from '../../kube/objects.ts';
-import { recordOf } from '../../kube/raw.ts';
 import type { Conditions } from '../../kube/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type Ip, parseIp, parseRange, rangeContains } from '../../lib/ip.ts';
 import { listNames } from '../../lib/text/list-names.ts';
-import { isPlainName } from '../../lib/text/plain-name.ts';
 import { type Cell, type Paint, renderColumns } from '../../lib/text/table.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import { printable } from '../render/text.ts';
@@ -141,13 +139,7 @@ function vipRows(vip: ExplainedVip, { omitted }: ClusterStatus): Cell[][] {
   ];
 }
 
-const MAX_NAMED_HOSTS = 10;
-
-/** A document of 0.8.0 lacks these fields, and any node may have written them. */
-function routedHostsText(vip: ExplainedVip): string {
-  const { hosts, moreHosts } = recordOf(vip);
-  if (!Array.isArray(hosts) || !hosts.every((name) => typeof name === 'string' && isPlainName(name)))
-    return 'not named in the status';
-  const count = hosts.length + (Number.isSafeInteger(moreHosts) ? Number(moreHosts) : 0);
-  return listNames(hosts, Math.min(hosts.length, MAX_NAMED_HOSTS), { count }) || 'none';
+function routedHostsText({ hosts, moreHosts = 0 }: ExplainedVip): string {
+  if (hosts === undefined) return 'not named in the status';
+  return listNames(hosts, hosts.length, { count: hosts.length + moreHosts }) || 'none';
 }

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { HEARTBEAT_MS } from '../../../src/daemon/run/cluster-status/publisher.ts';
-import type { VipWithHosts } from '../../../src/daemon/status/cluster/routed-hosts.ts';
 import { LBD_RULES } from '../../support/apiserver/types.ts';
 import { Cluster } from '../../support/cluster.ts';
 import { hostIn, published, STATUS_PATH } from '../../support/cluster-status.ts';
@@ -90,7 +89,7 @@ describe('the status ConfigMap', { skip: SKIP, concurrency: true }, () => {
     const listsHosts = (...names: readonly string[]) =>
       published(lab, ({ vips }) =>
         assert.deepEqual(
-          vips.map((vip: VipWithHosts) => vip.hosts),
+          vips.map((vip) => vip.hosts),
           [names],
         ),
       );

@@ -93,6 +93,8 @@ const schema = z.looseObject({
     state: label,
     owner: z.optional(name),
     standby: z.optional(name),
+    hosts: z.optional(names.check(z.maxLength(MAX_SHORT_LIST))),
+    moreHosts: z.optional(z.number()),
     reason: z.optional(message),
   }),
 });

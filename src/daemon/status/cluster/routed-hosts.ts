@@ -9,15 +9,7 @@ import type { ClusterState, ClusterVip } from './types.ts';
 
 const MAX_NAMED_HOSTS = 5;
 
-/** Further fields of a routed VIP. They are absent if the allocator does not know the hosts, has no room for them, or runs 0.8. */
-type RoutedHosts = {
-  /** The first eligible hosts that traffic can reach, by name. */
-  readonly hosts: readonly string[];
-  /** How many more there are. */
-  readonly moreHosts?: number;
-};
-
-export type VipWithHosts = ClusterVip & Partial<RoutedHosts>;
+type RoutedHosts = Pick<ClusterVip, 'hosts' | 'moreHosts'>;
 
 export function* withRoutedHosts(state: ClusterState, plan: VipPlan | undefined): Steps<ClusterState> {
   if (plan?.hosts.snapshot.others === undefined || routedVipsOf(plan).length === 0) return state;
@@ -26,7 +18,7 @@ export function* withRoutedHosts(state: ClusterState, plan: VipPlan | undefined)
     if (placement === 'here' || placement === 'elsewhere')
       byIp.set(ip, hostsOf(ip, placement === 'here', plan));
   });
-  const vips = yield* mapInSteps(state.vips, (vip): VipWithHosts => ({ ...vip, ...byIp.get(vip.ip) }));
+  const vips = yield* mapInSteps(state.vips, (vip): ClusterVip => ({ ...vip, ...byIp.get(vip.ip) }));
   return { ...state, vips };
 }
 
@@ -44,7 +36,7 @@ function hostsOf(ip: Ip, isHere: boolean, { hosts, wanted }: VipPlan): RoutedHos
   });
 }
 
-export function withoutHosts(vip: VipWithHosts): ClusterVip {
+export function withoutHosts(vip: ClusterVip): ClusterVip {
   if (vip.hosts === undefined) return vip;
   const { hosts: _hosts, moreHosts: _moreHosts, ...rest } = vip;
   return rest;

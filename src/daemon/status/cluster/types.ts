@@ -138,5 +138,8 @@ export type ClusterVip = {
   /** The host that answers for a layer 2 VIP, and the one that would take it over. Absent if there is none, or lbd does not know. */
   readonly owner?: string;
   readonly standby?: string;
+  /** The first hosts that serve a routed VIP, and how many more do. Absent if the allocator does not know them, or has no room for them. */
+  readonly hosts?: readonly string[];
+  readonly moreHosts?: number;
   readonly reason?: string;
 };

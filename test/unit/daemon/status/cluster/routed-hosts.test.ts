@@ -4,8 +4,8 @@ import { explanationContent } from '../../../../../src/cli/workstation/explain.t
 import { planVips } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { entriesOf, MAX_DATA_BYTES } from '../../../../../src/daemon/status/cluster/entries.ts';
 import { parseClusterStatus } from '../../../../../src/daemon/status/cluster/parse.ts';
-import { type VipWithHosts, withRoutedHosts } from '../../../../../src/daemon/status/cluster/routed-hosts.ts';
-import type { ClusterState } from '../../../../../src/daemon/status/cluster/types.ts';
+import { withRoutedHosts } from '../../../../../src/daemon/status/cluster/routed-hosts.ts';
+import type { ClusterState, ClusterVip } from '../../../../../src/daemon/status/cluster/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { factsOf } from '../../../../../src/placement/facts/facts.ts';
@@ -22,7 +22,7 @@ const VIP = {
   state: 'announced',
 } as const;
 
-function stateWith(vips: readonly VipWithHosts[]): ClusterState {
+function stateWith(vips: readonly ClusterVip[]): ClusterState {
   const lists = {
     problems: [],
     hosts: [],
@@ -93,13 +93,13 @@ test('it names five hosts of a large cluster, and counts the rest', () => {
   assert.equal(hostsRow(stateBeside(others)), 'a, n1000, n1001, n1002, n1003 and 995 more');
 });
 
-test('it names no host if the document is of 0.8.0, has invalid names, or the allocator does not know the hosts', () => {
-  for (const state of [
-    stateWith([VIP]),
-    stateWith([{ ...VIP, hosts: ['$(reboot)'] }]),
-    stateBeside(undefined),
-  ])
+test('it names no host if the document is of 0.8.0, or the allocator does not know the hosts', () => {
+  for (const state of [stateWith([VIP]), stateBeside(undefined)])
     assert.equal(hostsRow(state), 'not named in the status');
+});
+
+test('a document with an invalid name of a host is refused', () => {
+  assert.throws(() => hostsRow(stateWith([{ ...VIP, hosts: ['$(reboot)'] }])));
 });
 
 test('the names get only the room that the VIPs leave', () => {
