@@ -18,6 +18,8 @@ export interface Controller {
   readonly awaitsKernel?: boolean;
   /** Problems to show in `lbctl status`. */
   problems?(): readonly Problem[];
+  /** The problems of a default that nobody has asked for, and that cannot work on every host. Only the log has these. */
+  bestEffortProblems?(): readonly Problem[];
   /** Removes everything that the controller added to the host. Resolves when the kernel has confirmed it. */
   removeAll?(): Promise<void>;
   /** Stops the controller, and leaves its VIPs on the host. */

@@ -31,6 +31,7 @@ export class ConfigOrigin {
   #loadedAt = bootTimeMs();
   #warnings: readonly Problem[];
   #reloadProblems: readonly ConfigProblem[] = [];
+  refusedReloadCount = 0;
 
   constructor(
     file: string,
@@ -60,6 +61,7 @@ export class ConfigOrigin {
 
   /** Records a rejected reload. */
   recordRejection(problems: readonly ConfigProblem[]): void {
+    this.refusedReloadCount += 1;
     this.#reloadProblems = problems.filter(({ severity }) => severity === 'error');
   }
 

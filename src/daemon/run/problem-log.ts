@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { LogSubjects } from '../../lib/log/log-subjects.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import type { Instant } from '../../lib/time.ts';
+import { after, type Instant } from '../../lib/time.ts';
 import { withOmitted } from '../messages/problems/problem.ts';
 import { kindOf, topicOf } from '../messages/problems/problem-codes.ts';
 import { withoutSymptoms } from '../messages/problems/root-causes.ts';
@@ -9,6 +9,9 @@ import type { Problem } from '../types.ts';
 
 /** The most problems that are kept open while a truncated list may hide them. Beyond that, lbd forgets them, and never logs their end. */
 const MAX_HIDDEN_PROBLEMS = 1_000;
+
+/** When a cause has ended, the problems that it hid need a moment to clear, as failed requests do until their retry. */
+const AFTER_CAUSE_MS = 3_000;
 
 /** Which check finds a problem: the cheap one of this host, or only the status of all VIPs. Only that check can end it. */
 export type Finder = 'host' | 'status';
@@ -33,6 +36,8 @@ export type ProblemLogOptions = {
 export class ProblemLog {
   readonly #options: ProblemLogOptions;
   #open: readonly OpenProblem[] = [];
+  /** By code, the time before which no new problem is logged. */
+  readonly #hiddenUntil = new Map<string | undefined, Instant>();
 
   constructor(options: ProblemLogOptions) {
     this.#options = options;
@@ -63,7 +68,9 @@ export class ProblemLog {
     const current = problems.map((problem, index): OpenProblem => {
       const previous = matches[index];
       const { since = now, isLogged: wasLogged = false } = previous ?? {};
-      const isDue = now - since >= delayMsOf(problem) || successors.has(problem);
+      const isDue =
+        (now - since >= delayMsOf(problem) && now >= (this.#hiddenUntil.get(problem.code) ?? 0)) ||
+        successors.has(problem);
       const isCause = causes.has(problem);
       if (!wasLogged && isDue) this.#write('problem.began', problem, isCause);
       else if (wasLogged && reasonOf(problem) !== reasonOf(previous?.problem))
@@ -91,7 +98,13 @@ export class ProblemLog {
         if (kept.length < MAX_HIDDEN_PROBLEMS) kept.push(open);
         continue;
       }
-      const successor = successorOf(problem, all, fresh);
+      const hidden = new Set<string | undefined>(kindOf(problem.code)?.replaces);
+      for (const code of hidden) this.#hiddenUntil.set(code, after(this.#options.now(), AFTER_CAUSE_MS));
+      const successor = successorOf(
+        problem,
+        all,
+        fresh.filter(({ code }) => !hidden.has(code)),
+      );
       if (successor !== undefined) successors.add(successor);
       const forMs = Math.round(this.#options.now() - since);
       const outcome = successor ? { outcome: 'replaced', replacedBy: successor.code } : {};
@@ -137,8 +150,8 @@ function keyOf({ code, subjects = {}, omitted }: Problem): string {
 
 /** The cause that a problem gives, without its numbers and without the remarks after a semicolon. */
 function reasonOf(problem: Problem | undefined): string {
-  const { variant = '', reason = '' } = problem?.args ?? {};
-  return `${variant} ${reason.replaceAll(/\d+|;.*/gs, '')}`;
+  const { variant = '', attempt = '', reason = '' } = problem?.args ?? {};
+  return `${variant} ${attempt} ${reason.replaceAll(/\d+|;.*/gs, '')}`;
 }
 
 /** The problem that hides this one, or a new one about the same subject, as when a suspected member is declared dead. */

@@ -184,6 +184,7 @@ export type ProblemSources = {
   readonly virtual?: RoutedLinkStatus;
   readonly sysctls: readonly SysctlState[];
   readonly config: StatusDocument['config'];
+  readonly refusedReloadCount?: number;
   readonly hostName: string;
   readonly election: ElectionStatus | undefined;
   readonly hostAddressProblems?: readonly Problem[];
@@ -202,7 +203,11 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
   const problems = [
     ...(sources.nicProblems ?? []),
     ...problemList([...config.reloadProblems.entries()], ([index, reason]) =>
-      problem('reload-refused', { reason, publicReason: config.publicReloadProblems?.[index] }),
+      problem('reload-refused', {
+        reason,
+        publicReason: config.publicReloadProblems?.[index],
+        attempt: sources.refusedReloadCount,
+      }),
     ),
     ...kubernetesProblems(sources),
     ...problemIf('virtual-link', sources.virtual?.obstacle, {}),

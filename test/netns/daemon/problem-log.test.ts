@@ -37,6 +37,15 @@ describe('the log of problems', { skip: SKIP }, () => {
     await loggedEnd(lbd, 'status-unwritten');
   });
 
+  test('has a stale port filter, which the status omits under the defaults', async () => {
+    const { apiServer } = cluster.lab;
+    await apiServer.fault('fail', 401, { users: ['lbd'] }, 'Unauthorized');
+    await apiServer.fault('closeWatches');
+    await loggedProblem(lbd, 'port-filter-stale');
+    await apiServer.fault('clear');
+    await loggedEnd(lbd, 'port-filter-stale');
+  });
+
   test('has a problem that only a look at all Services finds', async () => {
     const { api } = cluster.lab;
     await api.createService({ name: 'far', spec: { loadBalancerIP: '198.51.100.1' } });

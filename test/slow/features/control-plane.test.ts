@@ -98,7 +98,7 @@ describe('a control plane behind a VIP of lbd', { skip: obstacle }, () => {
       );
       // Of two members, the second does not run yet: there is no quorum, for longer than the timeout of the check.
       if (host === others[0]) {
-        await loggedProblem(cluster.lbd(first), 'check-fails');
+        await loggedProblem(cluster.lbd(first), 'check-fails-everywhere');
         assert.deepEqual(await cluster.holders(VIP), [first]);
       }
       await startEtcd(host);

@@ -8,6 +8,8 @@ export type ProblemArguments<Code> = Code extends ProblemCode
       readonly publicReason?: string | undefined;
       /** Set if this case is never part of normal operation, so that the log does not wait for `logsAfterS`. */
       readonly isCertain?: true | undefined;
+      /** Tells an operator's attempts apart, so that the log has a line for each. */
+      readonly attempt?: string | number | undefined;
     }
   : never;
 type WithoutReason<Arguments> = Arguments extends { reason: unknown } ? Omit<Arguments, 'reason'> : never;

@@ -181,6 +181,7 @@ export class ConfigMapController implements Controller {
       this.#withRemedy(
         problem('config-map-refused', {
           ...args,
+          attempt: this.status().refused,
           reason: formatProblem(error),
           publicReason: publicConfigText(error),
         }),

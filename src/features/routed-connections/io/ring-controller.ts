@@ -237,12 +237,16 @@ export class RingController implements Controller {
     return { hosts: this.hosts, ...(reason && { reason }) };
   }
 
-  /** The ring is on by default, also where it cannot work. So unless the kernel rejects it, status warns only an operator who has asked for it. */
+  /** The ring is on by default, also where it cannot work. So status warns only an operator who has asked for it. */
   problems(): readonly Problem[] {
-    if (!this.#options.currentConfig().reloadableVirtual.requiresRing) return this.#lifecycle.problems();
+    if (!this.#options.currentConfig().reloadableVirtual.requiresRing) return [];
     const reason = this.#ports.size > 0 && !this.#isStarting ? this.#whyNotKept() : undefined;
     const family = FAMILY_NAMES[this.#options.family];
     return reason === undefined ? [] : [problem('routed-connections-not-kept', { family, reason })];
+  }
+
+  bestEffortProblems(): readonly Problem[] {
+    return this.#options.currentConfig().reloadableVirtual.requiresRing ? [] : this.#lifecycle.problems();
   }
 
   get #self(): MemberName {

@@ -47,7 +47,7 @@ export class RingTransit implements Controller {
     else this.#endPoll();
   }
 
-  problems(): readonly Problem[] {
+  bestEffortProblems(): readonly Problem[] {
     return this.#table.problems();
   }
 

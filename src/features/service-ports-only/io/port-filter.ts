@@ -101,14 +101,27 @@ export class PortFilter implements Controller {
   }
 
   problems(): readonly Problem[] {
-    if (this.rejection !== undefined) return this.#tables.problems();
-    const variant = this.#isEnabled ? 'ports' : 'networks';
+    if (this.rejection !== undefined) return this.#isRejectionTolerated ? [] : this.#tables.problems();
     return [
       ...this.#tables.problems(),
       // Status already has the API server's error, and in most outages nobody can add a port.
-      ...(this.#isStale() && !this.isBestEffort ? [problem('port-filter-stale', { variant })] : []),
+      ...(this.isBestEffort ? [] : this.#staleProblems()),
       ...truncateProblems(learnedAddresses(this.#options.host(), this.#networks)),
     ];
+  }
+
+  bestEffortProblems(): readonly Problem[] {
+    if (this.rejection !== undefined) return this.#isRejectionTolerated ? this.#tables.problems() : [];
+    return this.isBestEffort ? this.#staleProblems() : [];
+  }
+
+  get #isRejectionTolerated(): boolean {
+    return this.isBestEffort && !this.#options.driver.hasOutdatedRules;
+  }
+
+  #staleProblems(): readonly Problem[] {
+    const variant = this.#isEnabled ? 'ports' : 'networks';
+    return this.#isStale() ? [problem('port-filter-stale', { variant })] : [];
   }
 
   /** Why the kernel has rejected the rules that filter ports. */
@@ -129,7 +142,6 @@ export class PortFilter implements Controller {
   #rejectionProblems(reason: string): readonly Problem[] {
     if (isFiltering(reason))
       return [problem('ports-not-filtered', { variant: 'arp', reason: reason.slice(ARP_TABLE_ONLY.length) })];
-    if (this.isBestEffort && !this.#options.driver.hasOutdatedRules) return [];
     return [problem('ports-not-filtered', { variant: this.#hasNetworks ? 'networks' : 'ports', reason })];
   }
 

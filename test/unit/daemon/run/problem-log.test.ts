@@ -94,6 +94,26 @@ test('a problem that another one replaces or hides is not called resolved', () =
   ]);
 });
 
+test('each refused reload is logged, even if only a number in its error differs', () => {
+  const { see } = setUp();
+  const lines = [42, 42, 33].map((length, attempt) =>
+    see([problem('reload-refused', { reason: `got /${length}`, attempt })]),
+  );
+  assert.deepEqual(
+    lines.map(([line]) => line?.match(/got \S+/)?.[0]),
+    ['got /42', 'got /42', 'got /33'],
+  );
+});
+
+test('errors that are left over from an outage of the API server are logged only if they last', () => {
+  const { see } = setUp();
+  const error = { server: 's', reason: 'ECONNREFUSED' };
+  const [watch, lease] = [problem('api-refuses', error), problem('lease-failed', error)];
+  see([problem('api-unreachable', error)]);
+  assert.deepEqual(see([watch, lease]), ['info resolved: Kubernetes API: ECONNREFUSED (api-unreachable)']);
+  assert.deepEqual(see([lease], LONG_MS), ['error allocator: ECONNREFUSED (lease-failed)']);
+});
+
 test('one fault gives one warning: its symptoms are only info', () => {
   const { see } = setUp();
   const problems = [

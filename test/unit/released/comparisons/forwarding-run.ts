@@ -36,6 +36,8 @@ const FIRST_WEIGHT = 1_000;
 /** How often the election runs in each second, so that it sees the result of a test that it has asked for. */
 const SLICES = 5;
 const FLAP_EVERY_S = 15;
+/** The events of earlier versions for faults that are now only problems, which are compared as well. */
+const NOW_PROBLEMS = /^(host\.forwarding-(fails|recovered)|conntrack\..*)$/;
 /** The facts of the test that other hosts act on. */
 const FACTS = [
   'forwardingV4',
@@ -74,8 +76,9 @@ export class ForwardingRun {
     Math.random = () => 0;
     this.#ends.push(() => (Math.random = random));
     const context = { mock, after: (end: () => void) => this.#ends.push(end) };
-    const log = (fields: object, event: string) =>
-      outcome.note(this.election.now, `log ${event}`, () => fields);
+    const log = (fields: object, event: string) => {
+      if (!NOW_PROBLEMS.test(event)) outcome.note(this.election.now, `log ${event}`, () => fields);
+    };
     const logger = { ...SILENT_LOGGER, info: log, warn: log };
     this.nodes = new ForwardingCluster(context, hostCount, {
       hidesRules,
