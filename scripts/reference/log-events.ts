@@ -60,7 +60,8 @@ resolved: eth0 lost its default route via 10.0.0.1: this host cannot reply to cl
 
 Most lines follow within a second, but a problem that only time brings about can take 10 s, and one of a Service or VIP takes 2 to 30 s,
 depending on the size of the cluster. Some problems also occur for a moment during restarts and failovers. These are logged only if
-they last, as the [list of codes](problems.md) says. Of many problems of one kind, lbd logs the first hundred and counts the rest.
+they last, as the [list of codes](problems.md) says. A VIP that waits for its pods gets a minute.
+Of many problems of one kind, lbd logs the first hundred and counts the rest.
 If the port filter or the ring of routed VIPs is on only by default, their problems are in the log, but not in the status.
 A stop of lbd logs no ends, and the next start logs again the problems that remain.
 

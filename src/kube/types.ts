@@ -241,6 +241,8 @@ export type ReflectorStatus = {
   readonly relists: number;
   /** The last failure, kept until the next success. */
   readonly error: string | undefined;
+  /** Set if that failure was one of the connection, and so says nothing about what the server allows. */
+  readonly connectionError?: string;
   /** Set while a second list must confirm deletions. `missing` counts the objects absent from the last list, `known` all cached ones. */
   readonly doubt: { readonly missing: number; readonly known: number } | undefined;
 };

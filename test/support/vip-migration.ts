@@ -4,7 +4,7 @@ import { Cluster } from './cluster.ts';
 import { onlyOn } from './cluster-waits.ts';
 import type { LabHost } from './lab/lab-host.ts';
 import type { LabProcess } from './lab/lab-process.ts';
-import { loggedProblem, waitForNoProblem } from './outcomes.ts';
+import { waitForNoProblem } from './outcomes.ts';
 import { held, shown } from './scenario.ts';
 import { ApiEndpoint } from './stand-ins/api-endpoint.ts';
 import { startKeepalived, vrrpConfig } from './stand-ins/keepalived.ts';
@@ -74,8 +74,7 @@ export async function migrate(cluster: Cluster, former: Former, isSameHost: bool
   const [first, ...rest] = isSameHost ? [before, ...others] : [...others, before];
   assert.ok(first);
   const lbd = await cluster.startLbd(first, { kubeconfig: null });
-  if (isSameHost) await loggedProblem(lbd, 'address-not-here', { address: VIP });
-  else await lbd.waitForLog('address.conflict', { ip: VIP });
+  await lbd.waitForLog(isSameHost ? 'address.waiting' : 'address.conflict', { ip: VIP });
   for (const host of rest) await cluster.startLbd(host, { kubeconfig: null });
   await cluster.joined();
   for (const host of rest) await waitForNoProblem(cluster.lbd(host), 'check-fails', 'check-fails-everywhere');

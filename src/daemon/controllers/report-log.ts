@@ -29,7 +29,7 @@ export class ReportLog {
   /** Logs what happened to a VIP. For an address conflict, `member` names the other machine if it is an lbd host. */
   write({ report, entry, ...details }: NamedReport, member: string | undefined): void {
     const { kind, ...fields } = report;
-    if (kind === 'waiting' || kind === 'add-failed') return this.#logger.problemsChanged();
+    if (kind === 'add-failed') return this.#logger.problemsChanged();
     const level = INFO_REPORTS.has(kind) || member !== undefined ? 'info' : 'warn';
     const line = {
       ...fields,

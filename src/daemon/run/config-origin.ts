@@ -31,7 +31,7 @@ export class ConfigOrigin {
   #loadedAt = bootTimeMs();
   #warnings: readonly Problem[];
   #reloadProblems: readonly ConfigProblem[] = [];
-  refusedReloadCount = 0;
+  reloadCount = 0;
 
   constructor(
     file: string,
@@ -51,6 +51,7 @@ export class ConfigOrigin {
     this.#configInfo = shown === undefined ? info : { ...info, listing: () => shown };
     this.#loadedAt = bootTimeMs();
     this.#reloadProblems = [];
+    this.reloadCount += 1;
     this.#warnings = [
       ...warningsOf(info),
       ...waiting.map((table) =>
@@ -61,7 +62,7 @@ export class ConfigOrigin {
 
   /** Records a rejected reload. */
   recordRejection(problems: readonly ConfigProblem[]): void {
-    this.refusedReloadCount += 1;
+    this.reloadCount += 1;
     this.#reloadProblems = problems.filter(({ severity }) => severity === 'error');
   }
 

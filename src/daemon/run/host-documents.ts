@@ -118,10 +118,7 @@ const BUILD_INFO = {
 /** The daemon components from which status, `explain` and metrics are built. */
 export type StatusSources = {
   readonly config: () => Config;
-  readonly origin: Pick<
-    ConfigOrigin,
-    'status' | 'warnings' | 'listing' | 'isReloaded' | 'refusedReloadCount'
-  >;
+  readonly origin: Pick<ConfigOrigin, 'status' | 'warnings' | 'listing' | 'isReloaded' | 'reloadCount'>;
   readonly reconciler: Reconciler;
   readonly controllers: () => readonly Controller[];
   readonly cluster: Pick<
@@ -332,8 +329,6 @@ export class StatusReporter {
       lazyLookup(() => this.addresses()),
       owners,
     );
-    const stuck = addresses.filter(({ state }) => state === 'no-interface' || state === 'foreign');
-    const stuckIps = stuck.slice(0, BATCH_SIZE).map(({ ip }) => ip);
     const overview = gossip()?.overview();
     const sources = this.#hostProblemSources(inputs, true);
     const bestEffort = this.#daemon.controllers().flatMap((each) => each.bestEffortProblems?.() ?? []);
@@ -341,7 +336,6 @@ export class StatusReporter {
       ...sources,
       otherProblems: [...sources.otherProblems, ...bestEffort],
       addresses,
-      unservedVips: unservedVips(stuckIps, inputs).map((each) => ({ ...each, isCertain: true })),
       election: overview && { ...overview, owners: [] },
     });
   }
@@ -367,7 +361,7 @@ export class StatusReporter {
       virtual: routedVips.linkStatus(),
       sysctls: this.#daemon.sysctls.states(),
       config: origin.status(extraProblems),
-      refusedReloadCount: origin.refusedReloadCount,
+      reloadCount: origin.reloadCount,
       hostName: host.name,
       bgpPeers,
       bgpProblems: bgpProblems(bgpPeers, uptimeMs),

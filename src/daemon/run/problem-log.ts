@@ -125,7 +125,7 @@ export class ProblemLog {
 }
 
 function delayMsOf({ code, args }: Problem): number {
-  return args?.['isCertain'] ? 0 : (kindOf(code)?.logsAfterS ?? 0) * 1_000;
+  return Number(args?.['logsAfterS'] ?? kindOf(code)?.logsAfterS ?? 0) * 1_000;
 }
 
 function fieldsOf({ code = '', text, subjects }: Problem) {

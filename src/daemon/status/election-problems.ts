@@ -25,6 +25,7 @@ export type ElectionProblemSources = {
   readonly allocator: { readonly holder: string | undefined; readonly self: boolean };
   readonly addresses: readonly AddressStatus[];
   readonly hasAllAddresses?: boolean;
+  readonly reloadCount?: number;
 };
 
 /** This host is reported as slow from this gossip health score on (0 to 8). Its failure timeouts are then five times as long. */
@@ -64,7 +65,7 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
       problem('key-refused', { host: member }),
     ),
     ...truncateProblems((election.refusedLately ?? []).flatMap(rejectedSenderProblem)),
-    ...problemIf('keys-refused', election.keyProblem, {}),
+    ...problemIf('keys-refused', election.keyProblem, { attempt: sources.reloadCount }),
     ...problemList(isolated, isolationProblem),
     ...problemList(withoutContact, ({ subnet }) => problem('subnet-unheard', { host, subnet })),
     ...problemList(unconfirmed, ({ subnet }) =>

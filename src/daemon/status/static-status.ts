@@ -97,7 +97,7 @@ export function checkProblems(
       name,
       reason,
       scope,
-      isCertain: (scope === 'host' && hasPassed?.(name)) || undefined,
+      logsAfterS: scope === 'host' && hasPassed?.(name) ? 0 : undefined,
     });
   });
   return [...Map.groupBy(problems, ({ code }) => code).values()].flatMap(truncateProblems);

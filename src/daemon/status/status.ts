@@ -15,7 +15,6 @@ import { withCause, withoutReplaced } from '../messages/problems/root-causes.ts'
 import { joinReasons, reasonsOf } from '../messages/service-reason.ts';
 import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../messages/unwritten-status.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
-import type { EndpointsOf } from '../state/endpoint-counts.ts';
 import type { ElectionStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
 import { electionProblems, memberOfMac } from './election-problems.ts';
 import type { PredecessorVip } from './migration-status.ts';
@@ -53,8 +52,6 @@ export function serviceStatuses(
 export type ServiceStatusSources = LocationSources & {
   /** Services whose status lbd could not write yet, with the error. */
   readonly unwritten?: ReadonlyMap<string, string>;
-  /** Looks up how many endpoints of a Service get traffic; undefined until the endpoints are known. */
-  readonly endpoints?: EndpointsOf | undefined;
 };
 
 /** Marks a Service as refused if its status conditions say so. The allocating host's decision overrides this host's own result. */
@@ -184,7 +181,7 @@ export type ProblemSources = {
   readonly virtual?: RoutedLinkStatus;
   readonly sysctls: readonly SysctlState[];
   readonly config: StatusDocument['config'];
-  readonly refusedReloadCount?: number;
+  readonly reloadCount?: number;
   readonly hostName: string;
   readonly election: ElectionStatus | undefined;
   readonly hostAddressProblems?: readonly Problem[];
@@ -195,7 +192,7 @@ export type ProblemSources = {
   readonly otherProblems?: readonly Problem[];
 };
 
-export type HostProblemSources = Omit<ProblemSources, 'pools' | 'services'>;
+export type HostProblemSources = Omit<ProblemSources, 'pools' | 'services' | 'unservedVips'>;
 
 /** Collects all problems: errors before warnings, causes before their effects. Long lists are truncated and end with a count. */
 export function findProblems(sources: ProblemSources): readonly Problem[] {
@@ -206,7 +203,7 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
       problem('reload-refused', {
         reason,
         publicReason: config.publicReloadProblems?.[index],
-        attempt: sources.refusedReloadCount,
+        attempt: sources.reloadCount,
       }),
     ),
     ...kubernetesProblems(sources),
@@ -231,7 +228,7 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
 
 /** The same for the log, without the problems that only a look at every VIP finds. `addresses` may lack the VIPs that work. */
 export function findHostProblems(sources: HostProblemSources): readonly Problem[] {
-  return findProblems({ ...sources, pools: [], services: [], hasAllAddresses: false });
+  return findProblems({ ...sources, pools: [], services: [], unservedVips: [], hasAllAddresses: false });
 }
 
 /** Leads with the fault of this host's own network, if that leaves it no working subnet. With one, other problems may have their own cause. */
@@ -248,8 +245,12 @@ function withNetworkFaultFirst(
 function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
   const { kubernetes, nodeProblem } = sources;
   const { server = '', fromCache, reflectors, token, certificate, allocator } = kubernetes;
-  const kind = kubernetes.reachable ? 'api-refuses' : 'api-unreachable';
-  const errors = apiErrors(kubernetes);
+  // An outage lasts until the last watch has connected again, which may be seconds after the server's first response.
+  const leftOver = kubernetes.reachable
+    ? reflectors.find((one) => one.connectionError)?.connectionError
+    : undefined;
+  const kind = kubernetes.reachable && leftOver === undefined ? 'api-refuses' : 'api-unreachable';
+  const errors = leftOver === undefined ? apiErrors(kubernetes) : [leftOver];
   const isAwaitingList = sources.awaitsServiceList === true && errors.length === 0 && !fromCache;
   const problems = [
     ...errors.map((reason) => problem(kind, { server, reason })),
@@ -308,7 +309,7 @@ function serviceProblems(sources: ProblemSources): readonly Problem[] {
     ...UNSERVED_CODES.flatMap((code) =>
       problemList(
         unservedVips.filter((each) => each.problem === code),
-        ({ ip, reason, isCertain }) => problem(code, { address: ip, reason, isCertain }),
+        ({ ip, reason, logsAfterS }) => problem(code, { address: ip, reason, logsAfterS }),
       ),
     ),
     ...pools.flatMap(({ name, blocked }) =>

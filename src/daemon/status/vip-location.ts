@@ -62,6 +62,8 @@ export const BY_ROUTING = 'by routing';
 const UNVERIFIED_TEXT = 'other Nodes should serve it, but lbd cannot verify that without [gossip]';
 const OWNER_UNKNOWN_TEXT = 'this host does not know its owner yet';
 const NO_SLICE_TEXT = 'it has no EndpointSlice';
+/** A VIP that has no host only because its pods are not ready is logged after this time, like its alert. */
+const POD_START_S = 60;
 const NO_OTHER_TEXT = 'no other host is known to serve it yet';
 
 /** The problem codes for VIPs that no host answers for. */
@@ -94,6 +96,8 @@ export type LocationSources = {
     | undefined;
   readonly unserved: readonly UnservedService[];
   readonly scaledToZero?: VipPlan['scaledToZero'];
+  /** Looks up how many endpoints of a Service get traffic; undefined until the endpoints are known. */
+  readonly endpoints?: EndpointsOf | undefined;
   /** Returns which host serves a VIP from a pool with `addresses = ["host"]`, where the VIP is a host's own address. */
   readonly locateHostVip?: ((ip: Ip, service: ServiceKey) => VipLocation | undefined) | undefined;
   /** The Services' endpoints, which decide whether lbd advertises a VIP. Undefined without `[bgp]`: other daemons ignore endpoints. */
@@ -141,8 +145,7 @@ export type UnservedVip = {
   readonly ip: Ip;
   readonly reason: string;
   readonly problem: UnservedCode;
-  /** This host has tried to add the VIP, so the cause is not a start or a move. */
-  readonly isCertain?: true;
+  readonly logsAfterS?: number;
 };
 
 /** The VIPs among `ips` that no host serves, each with its problem code. Omits normal cases, such as a route that waits for endpoints. */
@@ -154,8 +157,16 @@ export function unservedVips(ips: readonly Ip[], sources: LocationSources): read
     const reason = (result.problem === 'address-unowned' && cause?.reason) || result.reason;
     const lacksHost = result.problem === 'address-unowned' || result.problem === 'address-not-here';
     const problem = lacksHost && sources.scaledToZero?.has(ip) ? 'address-without-pods' : result.problem;
-    return [{ ip, reason, problem }];
+    return [
+      { ip, reason, problem, ...(lacksHost && awaitsPods(ip, sources) && { logsAfterS: POD_START_S }) },
+    ];
   });
+}
+
+/** Whether none of the VIP's Services has a ready pod. */
+function awaitsPods(ip: Ip, { planned, endpoints }: LocationSources): boolean {
+  const counts = planned?.get(ip)?.services.map((key) => endpoints?.(key as ServiceKey, familyOf(ip)));
+  return counts?.every((count) => count?.anywhere === 0) === true;
 }
 
 function whereIsAddress(ip: Ip, sources: LocationSources, service?: ServiceKey): VipLocation {

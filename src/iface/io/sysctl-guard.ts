@@ -4,6 +4,8 @@
  * ARP sysctls when it stops; see docs/internals/repairs.md. It restores src_valid_mark when a NIC no longer needs it.
  */
 
+import { existsSync } from 'node:fs';
+import { dirname } from 'node:path';
 import { errorText } from '../../lib/errors.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
@@ -127,6 +129,12 @@ export class SysctlGuard {
     for (const write of writes) this.#write(write);
     this.#findings = writes.length === 0 ? plan.findings : this.#plan().findings;
     this.#updateCorrectKeys(new Set(writes.map(sysctlName)), this.#isEnforcing ? [] : plan.writes);
+    this.#findings = this.#findings.filter((finding) => !this.#isOfDeletedNic(finding));
+  }
+
+  #isOfDeletedNic(finding: SysctlFinding): boolean {
+    const exists = (name: string) => existsSync(dirname(this.#pathOf({ ...finding, interface: name })));
+    return finding.error !== undefined && !exists(finding.interface) && exists(ALL_INTERFACES);
   }
 
   #updateCorrectKeys(written: ReadonlySet<string>, skippedWrites: readonly SysctlWrite[]): void {

@@ -72,6 +72,7 @@ export type ReflectorState<Value> = {
   readonly relists: number;
   readonly lastResponseAt: Instant | undefined;
   readonly error: string | undefined;
+  readonly connectionError?: string | undefined;
 };
 
 export type ReflectorEvent<Value> =

@@ -435,13 +435,17 @@ function recordFailure<Value>(
   verb: 'list' | 'watch',
 ): ReflectorStep<Value> {
   const error = failureText(failure, verb, state.config.resource);
-  return { state: { ...state, error }, effects: error === state.error ? [] : [{ kind: 'status-changed' }] };
+  const connectionError = failure.kind === 'network' ? failure.message : undefined;
+  return {
+    state: { ...state, error, connectionError },
+    effects: error === state.error ? [] : [{ kind: 'status-changed' }],
+  };
 }
 
 function clearError<Value>(state: ReflectorState<Value>): ReflectorStep<Value> {
   if (state.error === undefined) return { state, effects: [] };
   return {
-    state: { ...state, error: undefined },
+    state: { ...state, error: undefined, connectionError: undefined },
     effects: [{ kind: 'status-changed' }, { kind: 'recovered' }],
   };
 }
@@ -559,6 +563,7 @@ export function reflectorStatus<Value>(state: ReflectorState<Value>, now: Instan
       state.lastResponseAt === undefined ? undefined : Math.max(0, Math.round(now - state.lastResponseAt)),
     relists: state.relists,
     error: state.error,
+    ...(state.connectionError !== undefined && { connectionError: state.connectionError }),
     doubt:
       store.absentSince.size === 0
         ? undefined

@@ -17,6 +17,7 @@ const AFTER_A_STALL = [
   'gossip.verdict',
   'gossip.isolated',
   'gossip.superseded',
+  'address.waiting',
   'address.still-served',
 ];
 const PROBLEMS_AFTER_A_STALL = /\b(address-not-here|member-(suspected|dead)|isolated)\b/;

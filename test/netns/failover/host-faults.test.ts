@@ -155,7 +155,7 @@ describe('a running lbd', { skip: SKIP }, () => {
     await onNic(host, ip);
     await scenario.ping(ip);
     // Not the Event: it is lost if the API server is out of reach, as it is without this NIC.
-    await loggedProblem(lbd, 'address-not-here', { address: ip });
+    await lbd.waitForLog('address.waiting', { ip, why: 'no-interface' });
   });
 
   test('has its VIPs again after 100 link flaps', async () => {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
-import { loggedProblem, waitForProblem } from '../../support/outcomes.ts';
+import { waitForProblem } from '../../support/outcomes.ts';
 import { held, onNic, POOL, SKIP } from '../../support/scenario.ts';
 import { sleep } from '../../support/wait.ts';
 
@@ -50,6 +50,6 @@ test('a host that starts without a carrier removes its VIP if it remembers anoth
   await cluster.lbd(owner).stop('SIGTERM');
   await cluster.lab.segment().carrierDown(owner);
   const lbd = await cluster.startLbd(owner);
-  await loggedProblem(lbd, 'address-not-here', { address: VIP });
+  await lbd.waitForLog('address.waiting', { ip: VIP, why: 'no-interface' });
   await onNic(owner, VIP, false);
 });

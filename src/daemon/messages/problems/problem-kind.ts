@@ -25,7 +25,7 @@ export type ProblemKind<Code extends string = string> = {
   /** The problems that this one makes meaningless, so that the daemon does not report them at all. */
   readonly replaces?: readonly Code[];
   /** Set if the problem also occurs briefly while all is well, as during a restart or a failover. The log then waits this long. */
-  readonly logsAfterS?: 3 | 10;
+  readonly logsAfterS?: 3 | 10 | 60;
   /** True if a pause of this host can cause the problem. When logged just after a pause, the line gets the field `pausedMs`. */
   readonly mayFollowPause?: true;
   /** The cause and the impact, in Markdown with links relative to docs/reference. */

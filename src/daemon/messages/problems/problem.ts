@@ -6,8 +6,8 @@ import type { ArgumentsOf, ProblemKind } from './problem-kind.ts';
 export type ProblemArguments<Code> = Code extends ProblemCode
   ? ArgumentsOf<(typeof PROBLEM_KINDS)[Code]> & {
       readonly publicReason?: string | undefined;
-      /** Set if this case is never part of normal operation, so that the log does not wait for `logsAfterS`. */
-      readonly isCertain?: true | undefined;
+      /** Replaces the definition's delay, for a case that is more or less likely to be normal operation. */
+      readonly logsAfterS?: number | undefined;
       /** Tells an operator's attempts apart, so that the log has a line for each. */
       readonly attempt?: string | number | undefined;
     }

@@ -21,7 +21,7 @@ export const VIP_PROBLEMS = {
     subjects: ['address'],
     groupBy: ['address'],
     scope: 'cluster',
-    logsAfterS: 10,
+    logsAfterS: 60,
     meaning:
       'The Service has `externalTrafficPolicy: Local` and no pods, so no host serves its VIP. If it has pods that are not ready, the problem is [address-unowned](#address-unowned).',
     action:

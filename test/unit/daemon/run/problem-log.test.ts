@@ -41,7 +41,7 @@ test('every code is logged at its beginning and its end, and exported', () => {
     const variant = typeof text === 'string' ? '' : Object.keys(text)[0];
     const problems = [problem(code as 'drained', { variant } as never)];
     const { see, entries } = setUp();
-    for (const each of [problems, problems, problems, [], []]) see(each, LONG_MS);
+    for (const each of [problems, problems, problems, [], []]) see(each, 60_000);
     const level = severity === 'error' ? 'error' : 'warn';
     assert.equal(entries.length, 2, code);
     assert.partialDeepStrictEqual(
@@ -74,9 +74,9 @@ test('a VIP whose owner is unconfirmed during a restart is not logged, neither a
 
 test('a health check that has passed before is logged at once, and one that is starting only if it goes on failing', () => {
   const { see } = setUp();
-  const fails = (name: string, isCertain?: true) =>
-    problem('check-fails', { name, reason: 'refused', scope: 'host', isCertain });
-  const problems = [fails('old', true), fails('new')];
+  const fails = (name: string, logsAfterS?: number) =>
+    problem('check-fails', { name, reason: 'refused', scope: 'host', logsAfterS });
+  const problems = [fails('old', 0), fails('new')];
   assert.deepEqual(see(problems), ['warn old: refused (check-fails)']);
   assert.deepEqual(see(problems, LONG_MS), ['warn new: refused (check-fails)']);
 });
@@ -108,9 +108,12 @@ test('each refused reload is logged, even if only a number in its error differs'
 test('errors that are left over from an outage of the API server are logged only if they last', () => {
   const { see } = setUp();
   const error = { server: 's', reason: 'ECONNREFUSED' };
-  const [watch, lease] = [problem('api-refuses', error), problem('lease-failed', error)];
+  const [write, lease] = [
+    problem('status-unwritten', { service: 'a/b', ...error }),
+    problem('lease-failed', error),
+  ];
   see([problem('api-unreachable', error)]);
-  assert.deepEqual(see([watch, lease]), ['info resolved: Kubernetes API: ECONNREFUSED (api-unreachable)']);
+  assert.deepEqual(see([write, lease]), ['info resolved: Kubernetes API: ECONNREFUSED (api-unreachable)']);
   assert.deepEqual(see([lease], LONG_MS), ['error allocator: ECONNREFUSED (lease-failed)']);
 });
 

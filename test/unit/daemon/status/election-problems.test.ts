@@ -252,3 +252,8 @@ test('a key mismatch comes before the problems that it causes', () => {
   assert.match(first ?? '', /uses a different gossip key/);
   assert.match(others.join(), /paused or isolated/);
 });
+
+test('refused keys carry the number of the reload, so that the log has each attempt', () => {
+  const [refused] = electionProblems({ ...WELL, ...electionWith({ keyProblem: 'bad' }), reloadCount: 7 });
+  assert.equal(refused?.args?.['attempt'], '7');
+});

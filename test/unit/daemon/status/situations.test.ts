@@ -501,6 +501,20 @@ test('a Local Service that is scaled to zero is a warning that fires no alert, b
   }
 });
 
+test('the log gives the pods of a Local Service a minute to start, but not a host that is gone', async (t) => {
+  const delayOf = async (more: Pick<Situation, 'endpoints' | 'silent'>) => {
+    const { status } = await tell(t, { services: LOCAL, ...more });
+    const { args } = status.problems.find(({ code }) => code === 'address-unowned') ?? assert.fail();
+    return args?.['logsAfterS'];
+  };
+  const unready = [{ node: 'h1', ready: false }] as const;
+  assert.equal(await delayOf({ endpoints: { near: unready, far: unready } }), '60');
+  assert.equal(
+    await delayOf({ endpoints: { near: ['h3'], far: ['h3'] }, silent: { h3: 'process-gone' } }),
+    undefined,
+  );
+});
+
 test('without gossip, a VIP that is left to other Nodes gets the True that scripts wait for, and causes no warning', async (t) => {
   const lost: Conditions = { [ANNOUNCED]: { status: 'False', reason: 'NoEndpoint', message: BEFORE } };
   for (const conditions of [{}, lost]) {

@@ -267,6 +267,29 @@ test('findProblems() reports the problems of Kubernetes', () => {
   );
 });
 
+test('watches that have not connected again after an outage are one problem, and no refusal', () => {
+  const connectionError = 'connect ECONNREFUSED';
+  const reflectors = ['services', 'nodes'].map((name) => ({
+    ...REFLECTOR,
+    error: `cannot watch ${name}: ${connectionError}`,
+    connectionError,
+  }));
+  const problems = findProblems({ ...WELL, kubernetes: { ...WELL.kubernetes, reflectors } });
+  assert.deepEqual(
+    problems.map(({ code, text }) => [code, text]),
+    [['api-unreachable', `Kubernetes API: ${connectionError}`]],
+  );
+});
+
+test('findProblems() gives a refused reload its number', () => {
+  const [refused] = findProblems({
+    ...WELL,
+    config: { ...WELL.config, reloadProblems: ['bad'] },
+    reloadCount: 7,
+  });
+  assert.equal(refused?.args?.['attempt'], '7');
+});
+
 test('findProblems() reports the problems of the host, errors before warnings', () => {
   const sysctl = {
     interface: 'eth0',

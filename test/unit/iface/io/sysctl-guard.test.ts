@@ -129,7 +129,7 @@ test('a NIC that disappears and comes back with the kernel’s defaults does not
   guard.watch(['eth0']);
   host.remove('eth0');
   guard.check();
-  assert.match(guard.states()[0]?.error ?? '', /eth0\/arp_ignore: no such interface/);
+  assert.deepEqual(guard.states(), []);
   host.set('eth0', 0, 0);
   guard.check();
   assert.equal(host.get('eth0'), '1 2');
@@ -203,4 +203,17 @@ test('the guard keeps the files of its NICs open, and closes them when it no lon
   assert.equal(openFiles(), 4);
   guard.close();
   assert.equal(openFiles(), 0);
+});
+
+test('a NIC that has been deleted has no state, but a missing /proc/sys is an error', (t) => {
+  const host = new Host(t);
+  for (const nic of ['all', 'eth0']) host.set(nic, 1, 2);
+  const guard = host.guard();
+  guard.watch(['eth0']);
+  const errorsWithout = (nic: string) => {
+    host.remove(nic);
+    guard.check();
+    return guard.states().filter(({ error }) => error !== undefined).length;
+  };
+  assert.deepEqual([errorsWithout('eth0'), errorsWithout('all')], [0, 2]);
 });
