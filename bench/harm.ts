@@ -16,7 +16,7 @@ import { ServiceManager } from '../test/support/stand-ins/service-manager.ts';
 import { type Figures, IS_TRIAL } from './harness.ts';
 
 /**
- * The whole fault matrix with the default timers (docs/internals/fault-matrix.md). $CASES is a regular expression that selects cases by
+ * The whole fault matrix with the default timers (docs/design/testing.md). $CASES is a regular expression that selects cases by
  * `topology/fault`, and pairs by `topology/operation+fault`.
  */
 

@@ -273,7 +273,7 @@ async function keep(lab: Lab): Promise<void> {
     process.stdout.write(`  ${host.name.padEnd(8)}${host.enterCommand} ${shell}\n`);
   process.stdout.write(
     'On api, kubectl needs KUBECONFIG=/run/lab/apiserver/admin.kubeconfig.\n' +
-      'docs/demo.md says what to try. Ctrl-C stops the lab.\n',
+      'docs/quick-start.md says what to try. Ctrl-C stops the lab.\n',
   );
   // This timer keeps the process alive, and with it the lab.
   const alive = setInterval(() => {}, 3_600_000);

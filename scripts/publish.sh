@@ -15,7 +15,7 @@ die() {
 }
 
 missing() {
-  die "$1 is not set: see \"Set up GitHub\" in docs/internals/releasing.md"
+  die "$1 is not set: see \"Set up GitHub\" in docs/design/releasing.md"
 }
 
 # Sets `prefix`, which takes the place of registry.example in docs/helm.md.

@@ -2,7 +2,7 @@
  * The entry point of `lbd`, `lbctl` and `kubectl-lbd`. From source, pass the name first: `node src/main.ts lbctl status`.
  *
  * New to lbd? `daemon/controllers/reconciler.ts` is the control loop, and follows a Service to its VIP. docs/architecture.md maps the
- * code. Comments cite "safety rule N" from docs/internals/safety-rules.md, and "ADR N" from docs/adr.
+ * code. Comments cite "safety rule N" from docs/design/safety-rules.md, and "ADR N" from docs/adr.
  */
 
 import { basename } from 'node:path';

@@ -1,4 +1,4 @@
-# Builds and publishes the version that a tag such as v1.2.3 names. docs/internals/releasing.md lists the settings that this needs.
+# Builds and publishes the version that a tag such as v1.2.3 names. docs/design/releasing.md lists the settings that this needs.
 # Only `test` and `build` run code from npm, and their tokens cannot write.
 name: Release
 

@@ -14,7 +14,7 @@ Hosts rank by doubt, then by tier, preferred labels, cordon and hash. Higher num
 tier leaves a VIP to any eligible host in a better one. A host in doubt leaves it only to a host that is known to do better.
 
 An optional move, such as for a cordon, a failback or a rebalance, does not go to a host with a flaw that the owner lacks. Nor does
-it take a working VIP to a host with [no proof](forwarding-test.md#planned-moves-test-the-target), whatever flaws the owner has.
+it take a working VIP to a host with [no proof](../high-availability.md#planned-moves-test-the-target), whatever flaws the owner has.
 
 | Condition | VIPs | Effect | Logged reason | Sentence |
 |---|---|---|---|---|`;

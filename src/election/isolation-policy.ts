@@ -1,6 +1,6 @@
 import type { Member, MemberName } from './types.ts';
 
-/** With fewer hosts, a host cannot tell whether it is isolated or its peer is down (docs/internals/failures.md, "Two hosts"). */
+/** With fewer hosts, a host cannot tell whether it is isolated or its peer is down (docs/design/failover.md, "Two hosts"). */
 const MIN_HOSTS_FOR_MAJORITY = 3;
 
 /** Counts the cluster's hosts, and decides from the count whether an isolated host releases its VIPs. */

@@ -1,4 +1,4 @@
-/** The election's timers. docs/reference/timers.md explains the trade-offs. */
+/** The election's timers. docs/high-availability.md explains the trade-offs. */
 export type ElectionSettings = {
   /** Interval between heartbeats to a neighbour. */
   readonly heartbeatMs: number;

@@ -11,7 +11,7 @@
  *   10799: from SUBNET iif NIC goto 10802                           only for a VIP network: a client, not a VIP
  *   10802: nop
  *
- * The rules for aggregates (`routed/bypass.ts`) lie between the two marks. docs/internals/return-path.md has the whole picture.
+ * The rules for aggregates (`routed/bypass.ts`) lie between the two marks. docs/design/host-network.md has the whole picture.
  */
 
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../lib/ip.ts';

@@ -10,9 +10,9 @@ export const REFUSAL_REASONS = {
   UnknownPool: 'The requested pool does not exist.',
   PoolSuspended:
     'The pool allocates no addresses for now, because its subnet overlaps another network, or the configuration has an error.',
-  PoolNotPermitted: 'The [restrictions](allocation.md#pool-selection) of the pools exclude this Service.',
+  PoolNotPermitted: 'The [restrictions](../pools.md#pool-selection) of the pools exclude this Service.',
   NamespaceUnknown: "A pool has a `namespace_selector`, and lbd does not know the namespace's labels yet.",
-  QuotaReached: "The namespace has reached the pool's [`max_per_namespace`](allocation.md#quotas).",
+  QuotaReached: "The namespace has reached the pool's [`max_per_namespace`](../pools.md#quotas).",
   FamilyUnavailable:
     'No pool has an IP family that the Service needs, or the requested address is of a family that the Service lacks.',
   AddressInvalid: 'The requested value is not a list of IP addresses.',
@@ -20,7 +20,7 @@ export const REFUSAL_REASONS = {
   AddressNotInPool: 'The requested address is in no pool, or not in the requested one.',
   AddressWithheld: 'The address is in a pool, but is excluded, or is reserved or kept for another Service.',
   AddressTaken:
-    'Another Service or machine uses the address, or it is [protected](allocation.md#protected-addresses).',
+    'Another Service or machine uses the address, or it is [protected](../pools.md#protected-addresses).',
   AddressConflict:
     'The Service cannot [share the VIP](../services.md#share-a-vip-between-services): ports overlap, or lbd does not manage the other Service.',
   SharingKeyChanged:
@@ -29,7 +29,7 @@ export const REFUSAL_REASONS = {
   AnnotationMisspelt:
     "An annotation's name looks like a typo, its value is invalid, or it was set as a label. The message says what lbd expects.",
   AnnotationIgnored:
-    'An annotation is unknown, unsupported or invalid, a preference matches no node, or a request that [applies only to the first allocation](allocation.md#annotations-of-other-load-balancers) names another VIP or pool. The Service still gets its VIP.',
+    'An annotation is unknown, unsupported or invalid, a preference matches no node, or a request that [applies only to the first allocation](../pools.md#annotations-of-other-load-balancers) names another VIP or pool. The Service still gets its VIP.',
 } as const;
 
 /** The meaning of each reason, by the condition's type and status. */
@@ -88,7 +88,7 @@ export const EVENT_REASONS = {
         'lbd [refused a request](#refused-requests), waits for DHCP or external IPAM, or cannot write the status.',
       AnnotationIgnored: REFUSAL_REASONS.AnnotationIgnored,
       LeftAlone:
-        'lbd [ignores the Service](allocation.md#services-that-lbd-ignores), because another controller wrote its status, or it is being deleted and has no VIP.',
+        'lbd [ignores the Service](../pools.md#services-that-lbd-ignores), because another controller wrote its status, or it is being deleted and has no VIP.',
       StatusOverwritten:
         'Another controller [overwrote the status](problems.md#status-overwritten), and lbd restored it.',
       DeletionBlocked:

@@ -129,7 +129,7 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
   test('contains the documentation, with links that lead to files of the package', () => {
     const doc = join(tree, 'usr/share/doc/lbd');
     const pages = globSync('**/*.md', { cwd: doc });
-    assert.ok(pages.includes('README.md') && pages.includes('internals/README.md'));
+    assert.ok(pages.includes('README.md') && pages.includes('design/ownership.md'));
     assert.match(inTree('usr/share/doc/lbd/README.md'), /^!\[.+\]\(images\/overview\.svg\)$/m);
     const broken = pages.flatMap((page) =>
       [...readFileSync(join(doc, page), 'utf8').matchAll(/\]\((?!\w+:|#)([^)\s#]+)/g)]

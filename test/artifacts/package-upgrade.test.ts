@@ -13,7 +13,7 @@ import { releasedPackage } from './support/released-package.ts';
 const CONFIG = '/etc/lbd.toml';
 const PROFILE = '/etc/ufw/applications.d/lbd';
 const DEFAULT = readFileSync(new URL('../../etc/lbd.toml.example', import.meta.url), 'utf8');
-const NOTES = readFileSync(new URL('../../docs/reference/upgrades.md', import.meta.url), 'utf8');
+const NOTES = readFileSync(new URL('../../docs/upgrades.md', import.meta.url), 'utf8');
 const APPEND = `printf '[gossip]\\nseeds = ["10.0.0.11"]\\n' >>${CONFIG}`;
 
 /** What an administrator may have done to the configuration. */

@@ -1,4 +1,4 @@
-/** `make chaos` (docs/internals/chaos.md). Exits with 1 after a complaint, and with 2 if the test could not run to its end. */
+/** `make chaos` (docs/design/testing.md). Exits with 1 after a complaint, and with 2 if the test could not run to its end. */
 
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join, parse } from 'node:path';

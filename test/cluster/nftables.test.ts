@@ -245,7 +245,7 @@ describe('a dual-stack cluster with kube-proxy in nftables mode and a VXLAN pod 
   });
 
   test('over BGP, BIRD spreads a Local Service over the nodes with pods, a restart fails no connection, and a drain moves the route', async (context) => {
-    const manual = readFileSync(join(import.meta.dirname, '../../docs/reference/routers.md'), 'utf8');
+    const manual = readFileSync(join(import.meta.dirname, '../../docs/routers.md'), 'utf8');
     const [, bird] = /^```bird\n(.*?)^```$/ms.exec(manual) ?? [];
     await RoutingDaemon.startBird(cluster.router, `router id 10.0.0.1;\n${bird}`);
     await share(`${BGP}\n${ROUTED_POOL}`);

@@ -8,7 +8,7 @@ import { FATES, type Losses, NOT_READY_AFTER_MS, Traffic } from './support/traff
 import type { World, WorldOptions } from './support/world.ts';
 
 /**
- * Safety rule 15: the fault matrix (docs/internals/fault-matrix.md) on the decisions of VIP verification, dead node avoidance and kept
+ * Safety rule 15: the fault matrix (docs/design/testing.md) on the decisions of VIP verification, dead node avoidance and kept
  * connections. Each fault runs with them and without them, and no connection may fare worse with them.
  */
 
@@ -102,7 +102,7 @@ function run({ hosts = 3, topology, fault, role }: Case, seed: number, hasReacti
   const { pods, ...network } = TOPOLOGIES[topology] ?? assert.fail();
   const options = { seed, hosts, addresses: 1, gateway: true };
   // Of two hosts, an owner with a bad port keeps its VIPs and may stay alive in gossip. Verification is then the only failover, and resets
-  // connections as any failover does (docs/internals/failures.md, "Two hosts"). So only the other reactions are compared.
+  // connections as any failover does (docs/design/failover.md, "Two hosts"). So only the other reactions are compared.
   const staysAlive =
     fault === 'loss of all frames to the host' ||
     (topology === 'two VIP networks' && ['an outage of 10 s', 'a failed switch port'].includes(fault));
@@ -138,7 +138,7 @@ function assertNoHarm(on: Losses & { readonly podOfTarget: string }, off: Losses
     on.unansweredMs <= off.unansweredMs + JITTER_MS,
     `${on.unansweredMs} ms instead of ${off.unansweredMs}`,
   );
-  // The trade-off in docs/reference/failover.md: UDP flows leave a silent node without waiting for Kubernetes.
+  // The trade-off in docs/high-availability.md: UDP flows leave a silent node without waiting for Kubernetes.
   assert.deepEqual([...on.movedUdp.difference(off.movedUdp).difference(new Set([on.podOfTarget]))], []);
 }
 

@@ -72,7 +72,7 @@ describe('isolation = "hold"', () => {
   });
 });
 
-/** docs/internals/failures.md, "What is not promised": with three hosts or more, an answer of the reference prevents isolation. */
+/** docs/design/failover.md, "What is not promised": with three hosts or more, an answer of the reference prevents isolation. */
 describe('an owner that no other host reaches', () => {
   // As after any partition, the hosts settle double owners when gossip connects them again.
   for (const [reference, doubleMs, what] of [

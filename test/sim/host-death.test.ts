@@ -105,7 +105,7 @@ describe('an owner dies', () => {
     assert.ok(percentile(gaps, 1) <= 450 + 200, spread(gaps));
   });
 
-  // The times of docs/reference/timers.md, plus the delay of late timers.
+  // The times of docs/high-availability.md, plus the delay of late timers.
   for (const { profile, limitMs } of [
     { profile: 'fast', limitMs: 150 + 10 },
     { profile: 'wan', limitMs: 2_000 + 10 },

@@ -64,7 +64,7 @@ describe('an isolated owner', () => {
 });
 
 describe('of two hosts, the isolated owner', () => {
-  // What the two hosts can know (docs/internals/failures.md): the isolated host gets no answer of the reference, the other host does.
+  // What the two hosts can know (docs/design/failover.md): the isolated host gets no answer of the reference, the other host does.
   for (const [isolation, what] of [
     ['auto', 'holds what nobody reaches there'],
     ['release', 'lets go in time'],

@@ -4,7 +4,7 @@ import type { LabHost } from './lab/lab-host.ts';
 import { waitFor } from './wait.ts';
 
 /**
- * Host firewalls that deny by default, opened as docs/reference/firewall.md says: a hand-written nftables file, and Debian's firewalld and ufw.
+ * Host firewalls that deny by default, opened as docs/firewall.md says: a hand-written nftables file, and Debian's firewalld and ufw.
  * `scripts/setup.sh all` unpacks these two.
  */
 

@@ -5,13 +5,13 @@ import type { Lab } from './lab/lab.ts';
 import type { LabHost } from './lab/lab-host.ts';
 import { manualCommands } from './quick-start.ts';
 
-/** The commands and values of docs/kubectl.md, so that tests use what the manual says. */
+/** The commands and values of docs/maintenance.md, so that tests use what the manual says. */
 
-const PAGE = readFileSync(new URL('../../docs/kubectl.md', import.meta.url), 'utf8');
+const PAGE = readFileSync(new URL('../../docs/maintenance.md', import.meta.url), 'utf8');
 
 /** The shell blocks under a heading, each as its commands. */
 export function commandsUnder(heading: string): readonly (readonly string[])[] {
-  return manualCommands('kubectl.md', heading);
+  return manualCommands('maintenance.md', heading);
 }
 
 /** The shell blocks with `jq` in the reference of the status ConfigMap. */

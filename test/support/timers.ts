@@ -1,4 +1,4 @@
-/** Lines of `[gossip]` for labs. docs/reference/timers.md explains each timer. */
+/** Lines of `[gossip]` for labs. docs/high-availability.md explains each timer. */
 
 /**
  * Timers that a busy machine does not trip. A host counts as dead after 3 s of silence, an isolated owner releases its VIPs after

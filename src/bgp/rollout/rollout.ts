@@ -1,6 +1,6 @@
 /**
  * Decides when this host applies a ConfigMap's change that ends a BGP session. If the router may refuse it, one host tries it,
- * and the others keep their sessions until it works there. docs/internals/bgp-rollout.md has the reasons.
+ * and the others keep their sessions until it works there. docs/design/mechanisms.md has the reasons.
  *
  *   state     when                                                        next state
  *   applied   a new revision has such a change, and the session is up     waiting

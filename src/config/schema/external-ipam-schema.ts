@@ -29,7 +29,7 @@ export function ipamKeys() {
       .enum(['netbox', 'http'])
       .check(
         z.describe(
-          '"netbox" for NetBox 3.4 or later, or "http" for a server that implements the API in docs/reference/ipam-api.md.',
+          '"netbox" for NetBox 3.4 or later, or "http" for a server that implements the API in docs/external-ipam.md.',
         ),
       ),
     url: z

@@ -114,7 +114,7 @@ export function gossipKeys() {
       .prefault(z.strictObject(timingKeys()), {})
       .check(
         z.describe(
-          'Overrides for individual timers of the profile. See docs/reference/timers.md for their effects.',
+          'Overrides for individual timers of the profile. See docs/high-availability.md for their effects.',
         ),
       ),
   };

@@ -16,7 +16,7 @@ import { PortRecords } from './port-records.ts';
 import { Targets } from './targets.ts';
 
 /**
- * Finds out whose fault it is when clients get no answer, by trying the Service through chosen hosts (docs/internals/service-probe.md). Its
+ * Finds out whose fault it is when clients get no answer, by trying the Service through chosen hosts (docs/design/health.md). Its
  * verdict on this host is a doubt, and an optional move needs its proof. `exclusions.ts` says where it is not used.
  */
 export function serviceProbeFeature(

@@ -1,7 +1,7 @@
 /**
  * Enforces the sysctls from `sysctl-plan.ts` on the watched NICs. rtnetlink does not report their changes (RTM_NEWNETCONF does
  * not cover ARP). `SysctlWatch` detects most writes, and lbd polls every second for the rest. lbd does not restore the
- * ARP sysctls when it stops; see docs/internals/repairs.md. It restores src_valid_mark when a NIC no longer needs it.
+ * ARP sysctls when it stops; see docs/design/host-network.md. It restores src_valid_mark when a NIC no longer needs it.
  */
 
 import { existsSync } from 'node:fs';

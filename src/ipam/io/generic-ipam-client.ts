@@ -1,4 +1,4 @@
-/** A client for any external IPAM that implements the small HTTP API in docs/reference/ipam-api.md. */
+/** A client for any external IPAM that implements the small HTTP API in docs/external-ipam.md. */
 
 import type { ExternalIpamConfig } from '../../config/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';

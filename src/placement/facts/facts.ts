@@ -1,6 +1,6 @@
 /**
  * The facts that a member gossips about itself, each a typed field of its metadata. To add one, give it a row with an unused `id`, and
- * see docs/internals/gossip-format.md. An `id` never changes its meaning (18 is retired), and lists of `values` only grow at their end.
+ * see docs/design/formats.md. An `id` never changes its meaning (18 is retired), and lists of `values` only grow at their end.
  */
 
 import { hashText } from '../rendezvous.ts';

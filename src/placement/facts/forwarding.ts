@@ -1,4 +1,4 @@
-/** What a member's facts say about its ability to forward the traffic of Services (docs/internals/forwarding.md). */
+/** What a member's facts say about its ability to forward the traffic of Services (docs/design/health.md). */
 
 import { FAMILY_NAMES, type Family, type Ip } from '../../lib/ip.ts';
 import type { Facts, FORWARDING_STATES, TEST_RESULTS } from './facts.ts';

@@ -1,4 +1,4 @@
-/** Beside a silent fault, no VIP that worked stays dead. The exceptions are those of docs/internals/chaos.md. */
+/** Beside a silent fault, no VIP that worked stays dead. The exceptions are those of docs/design/testing.md. */
 
 import type { Model } from '../plan/model.ts';
 import type { Step } from '../plan/steps.ts';

@@ -6,9 +6,9 @@ import { BINARY, onNic, SKIP } from '../../support/scenario.ts';
 import { storedService } from '../../support/stored-service.ts';
 import { waitFor } from '../../support/wait.ts';
 
-/** lbd with the example server of docs/reference/ipam-api.md. */
+/** lbd with the example server of docs/external-ipam.md. */
 
-const PAGE = readFileSync(new URL('../../../docs/reference/ipam-api.md', import.meta.url), 'utf8');
+const PAGE = readFileSync(new URL('../../../docs/external-ipam.md', import.meta.url), 'utf8');
 const FILE = '/etc/lbd/addresses.csv';
 const TOML = `[[pool]]
 name = "web"

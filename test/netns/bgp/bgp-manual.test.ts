@@ -9,11 +9,9 @@ import { SKIP } from '../../support/scenario.ts';
 import { VirtualLab } from '../../support/virtual-lab.ts';
 import { waitFor } from '../../support/wait.ts';
 
-/** The configurations exactly as in docs/bgp.md and docs/reference/routers.md, with the subnet of the lab. */
+/** The configurations exactly as in docs/bgp.md and docs/routers.md, with the subnet of the lab. */
 
-const PAGES = ['bgp.md', 'reference/routers.md'].map(
-  (page) => new URL(`../../../docs/${page}`, import.meta.url),
-);
+const PAGES = ['bgp.md', 'routers.md'].map((page) => new URL(`../../../docs/${page}`, import.meta.url));
 const GATEWAY = '10.77.0.1';
 const POOL = `
 [[pool]]

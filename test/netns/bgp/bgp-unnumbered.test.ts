@@ -21,12 +21,12 @@ const ROUTER_IPS = ['192.0.2.1', '2001:db8:6::1'];
 
 const ASN = 'asn = 64512\n[[peer]]';
 
-/** The router's configuration under "Unnumbered sessions" of docs/reference/routers.md, with the name of its NIC here. */
+/** The router's configuration under "Unnumbered sessions" of docs/routers.md, with the name of its NIC here. */
 function documented(language: 'frr' | 'bird'): string {
-  const page = readFileSync(new URL('../../../docs/reference/routers.md', import.meta.url), 'utf8');
+  const page = readFileSync(new URL('../../../docs/routers.md', import.meta.url), 'utf8');
   const [, section = ''] = page.split('## Unnumbered sessions');
   const [, config = ''] = new RegExp(`\`\`\`${language}\\n([^\`]+)\`\`\``).exec(section) ?? [];
-  assert.ok(config.includes('swp1'), `docs/reference/routers.md has a configuration for ${language}`);
+  assert.ok(config.includes('swp1'), `docs/routers.md has a configuration for ${language}`);
   return config.replaceAll('swp1', 'eth0');
 }
 

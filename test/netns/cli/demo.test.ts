@@ -12,7 +12,7 @@ import { TIMEOUT_MS, waitFor } from '../../support/wait.ts';
 import { textOf } from '../../unit/docs/pages.ts';
 
 /**
- * The first command that the README gives a new reader, and what docs/demo.md lets them type afterwards. `make test` has already
+ * The first command that the README gives a new reader, and what docs/quick-start.md lets them type afterwards. `make test` has already
  * built the binary that it runs.
  */
 
@@ -114,9 +114,9 @@ function runDemo(t: TestContext, user: readonly string[]) {
   return { until, interrupt };
 }
 
-/** Types the session of docs/demo.md, in the lab that `stdout` describes. */
+/** Types the session of docs/quick-start.md, in the lab that `stdout` describes. */
 async function goOn(stdout: string, user: readonly string[]): Promise<void> {
-  const [, block = ''] = /^```console\n(.*?)^```/ms.exec(textOf('docs/demo.md')) ?? [];
+  const [, block = ''] = /^```console\n(.*?)^```/ms.exec(textOf('docs/quick-start.md')) ?? [];
   const typed = [...block.matchAll(/^(\w+)# (.*)$/gm)].map(([, host = '', command = '']) => ({
     host,
     command,

@@ -13,7 +13,7 @@ import { type Link, SEGMENTS } from './lan-plan.ts';
 import type { World } from './world.ts';
 
 /**
- * Safety rules 1 to 4 (docs/internals/safety-rules.md). The simulation checks them at every event, with knowledge that no
+ * Safety rules 1 to 4 (docs/design/safety-rules.md). The simulation checks them at every event, with knowledge that no
  * single host has. A breach throws an error that names the seed.
  *
  *   one owner       no client gets answers from two hosts for longer than the scenario allows

@@ -11,7 +11,7 @@ const RAN_WITHIN_MS = 1_000;
 /**
  * Safety rule 12: if some host could serve a VIP, some host does. From now on, throws when a client gets no answer for `limitMs`
  * although the same host could serve it all that time. A host could if it is eligible and knows that, runs, reaches the client, and exchanges gossip with
- * another such host. The last condition leaves out the exceptions of docs/internals/failures.md. It does not apply to a single
+ * another such host. The last condition leaves out the exceptions of docs/design/failover.md. It does not apply to a single
  * host, nor to the owner among two.
  */
 export function forbidOrphans(world: World, limitMs: number): void {

@@ -7,7 +7,7 @@ import { birdc, NO_ROUTING, RoutingDaemon, vtysh } from '../../support/routing.t
 import { SKIP } from '../../support/scenario.ts';
 import { waitFor } from '../../support/wait.ts';
 
-/** The switch from a real FRR with BFD, as in docs/reference/migration.md. The router is BIRD with one protocol per node. */
+/** The switch from a real FRR with BFD, as in docs/migrating.md. The router is BIRD with one protocol per node. */
 
 const OPTIONS = { skip: SKIP || NO_ROUTING };
 type Lab = Awaited<ReturnType<typeof switchLab>>;

@@ -10,7 +10,7 @@ import { MANUAL_VERSION } from '../../artifacts/support/manual.ts';
 import { Cluster } from '../../support/cluster.ts';
 
 const PLATFORM = process.arch === 'arm64' ? 'arm64' : 'amd64';
-const PAGE = readFileSync(join(import.meta.dirname, '../../../docs/reference/import.md'), 'utf8');
+const PAGE = readFileSync(join(import.meta.dirname, '../../../docs/import.md'), 'utf8');
 const [, FROM_TARBALL = ''] = /^```sh\n(.*?)^```$/ms.exec(PAGE) ?? [];
 const [IN_IMAGE = ''] = /\/release\/[\w/]+/.exec(PAGE) ?? [];
 const AS_NOBODY = ['chroot', '--userspec=65534:65534'];

@@ -22,7 +22,7 @@ function query(question: string): string {
   return lines[index + 1] ?? '';
 }
 
-describe('the commands of docs/kubectl.md', { skip: SKIP || NO_ROUTING }, () => {
+describe('the commands of docs/maintenance.md', { skip: SKIP || NO_ROUTING }, () => {
   let cluster: Cluster;
   let bgp: string;
 

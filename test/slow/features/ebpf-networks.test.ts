@@ -61,7 +61,7 @@ for (const wire of ['separate', 'shared'] as const)
       const { cluster, router, remote } = network;
       await router.ipBatch([remote.ip, remote.ip6].map((ip) => `route add ${ip} dev eth1 mtu lock 1280`));
       lab = await EbpfLab.start({ cluster, neighbour: router });
-      // With legacy host routing, a NIC without an address is closed to local pods (docs/reference/firewall.md#with-cilium).
+      // With legacy host routing, a NIC without an address is closed to local pods (docs/firewall.md#with-cilium).
       if (wire === 'separate')
         for (const host of cluster.hosts) await lab.nodes.cilium(host).useBpfHostRouting();
       vips = await lab.serve('cluster', 'Cluster', { pool: 'dmz' });

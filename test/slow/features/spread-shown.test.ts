@@ -202,7 +202,7 @@ describe('what operators see of an active-active VIP', { skip: SKIP }, () => {
   test('the documentation explains each chain, set and map of the active-active table', async () => {
     const { owner } = await serve('documented');
     const stdout = await listed(owner, 'table netdev lbd');
-    const page = readFileSync(new URL('../../../docs/internals/active-active.md', import.meta.url), 'utf8');
+    const page = readFileSync(new URL('../../../docs/design/mechanisms.md', import.meta.url), 'utf8');
     const names = [...stdout.matchAll(/^\t(?:chain|set|map) (\S+) \{$/gm)].map(([, name = '']) =>
       name
         .replace(/^to-.*/, 'to-10.0.0.12')

@@ -29,7 +29,7 @@ describe('the rate of ARP frames', { skip: SKIP }, () => {
       await using capture = await ArpCapture.start(scenario.client);
       const lbd = await scenario.startLbd({ pool: POOL });
       await capture.probed(hosts, LAST_AHEAD, isNamed ? 3 : 1);
-      // Probes for named addresses cannot wait. They add to the frames of the second before (docs/internals/arp-rate.md).
+      // Probes for named addresses cannot wait. They add to the frames of the second before (docs/design/failover.md).
       if (isNamed) await sleep(1_000);
       const countedFromMs = Date.now() - 1_000;
       const wish = (index: number) =>

@@ -6,7 +6,7 @@ import { birdc, RoutingDaemon, vtysh } from '../routing.ts';
 import { TIMEOUT_MS, waitFor, within } from '../wait.ts';
 
 /**
- * A router in the lab for sessions with hosts that run lbd. It runs BIRD or FRR with the configuration from docs/reference/routers.md,
+ * A router in the lab for sessions with hosts that run lbd. It runs BIRD or FRR with the configuration from docs/routers.md,
  * and reports what it receives from each host: routes in its kernel, sessions and UPDATEs.
  */
 

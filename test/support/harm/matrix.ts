@@ -1,7 +1,7 @@
 import { blockForwardChain, type Repair, setPodBridgeDown } from '../node-faults.ts';
 import type { HarmLab } from './harm-lab.ts';
 
-/** The fault matrix, which tests safety rule 15. docs/internals/fault-matrix.md explains it. To extend it, add a row. */
+/** The fault matrix, which tests safety rule 15. docs/design/testing.md explains it. To extend it, add a row. */
 
 /** `lan` connects the nodes, their pods and the API server. `public` is a second network. On `dmz`, the nodes have no address. */
 export type Network = 'lan' | 'public' | 'dmz';

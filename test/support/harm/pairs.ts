@@ -7,7 +7,7 @@ import { ARMS, TOPOLOGIES } from './matrix.ts';
 import { connectionsIn, Traffic } from './traffic.ts';
 import { classText, type Probing } from './verdict.ts';
 
-/** A routine operation beside a silent fault on h2, which has no VIP and is the next choice for some. See docs/internals/fault-matrix.md. */
+/** A routine operation beside a silent fault on h2, which has no VIP and is the next choice for some. See docs/design/testing.md. */
 
 type Action = (lab: HarmLab) => Promise<unknown>;
 

@@ -24,14 +24,14 @@ const CANNOT_SERVE: readonly Case['fault'][] = [
 export const TRADE_OFFS: readonly TradeOff[] = [
   {
     name: 'UDP flows leave a silent node',
-    manual: 'docs/reference/failover.md#trade-offs',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, traffic, pod }, tested) =>
       isSilent(tested) && traffic === 'udp' && harm === 'reset' && pod === 'h1',
   },
   {
     // Without the avoidance, kube-proxy may choose the silent pod, and the route may return before that pod gets the packet.
     name: 'a live pod resets a connection that the router moves off a silent node',
-    manual: 'docs/reference/failover.md#trade-offs',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, service, traffic, pod }, { topology, fault }) =>
       topology === 'ring' &&
       fault === 'outage-10s' &&
@@ -42,7 +42,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   },
   {
     name: "UDP flows to a failing node's own pod move with the VIP",
-    manual: 'docs/reference/failover.md#trade-offs',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, role, traffic, pod }, { fault }) =>
       fault === 'pod-routes-lost' &&
       role === 'owner' &&
@@ -53,7 +53,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   {
     // The new owner reaches that pod from its own pod CIDR, to which the failing node has no route.
     name: "with Cilium, UDP flows to a failing node's own pod hang after the move",
-    manual: 'docs/reference/failover.md#trade-offs',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, role, traffic, pod }, { topology, fault }) =>
       topology === 'cilium' &&
       fault === 'pod-routes-lost' &&
@@ -65,7 +65,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   {
     // The ring keeps only TCP connections.
     name: 'the router rehashes UDP flows when a failing node withdraws',
-    manual: 'docs/reference/failover.md#trade-offs',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, service, traffic }, { topology, fault }) =>
       topology === 'ring' &&
       CANNOT_SERVE.includes(fault) &&
@@ -76,7 +76,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   {
     // Without forwarding, the pod resets these connections if they send anything between the hand-over and the shutdown.
     name: 'Cilium sends a forwarded connection to a dead pod',
-    manual: 'docs/reference/failover.md#trade-offs',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, role, traffic, pod }, { topology, fault }) =>
       topology === 'cilium' &&
       fault === 'reboot' &&
@@ -87,7 +87,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   },
   {
     name: 'the preferred node has all connections',
-    manual: 'docs/reference/failover.md#trade-offs',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, role, service }, tested) =>
       tested.topology === 'routed' &&
       (isSilent(tested) ||
@@ -98,7 +98,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   },
   {
     name: 'the preferred node has all connections, and cannot serve them',
-    manual: 'docs/reference/failover.md#trade-offs',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ role, service }, { topology, fault }) =>
       topology === 'routed' &&
       role === 'owner' &&
@@ -107,7 +107,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   },
   {
     name: 'the preferred node cannot reach a pod',
-    manual: 'docs/reference/failover.md#trade-offs',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ role, service, pod }, { topology, fault }) =>
       topology === 'routed' &&
       fault === 'cut' &&
@@ -117,7 +117,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   },
   {
     name: 'a broken tunnel separates the preferred node from a pod',
-    manual: 'docs/reference/failover.md#trade-offs',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, role, service, pod }, { topology, fault }) =>
       topology === 'routed' &&
       fault === 'tunnel-fails' &&
@@ -128,7 +128,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   {
     // Without the preference, some flows enter through h1, which never learns that its own pod is not ready.
     name: 'all traffic leaves the pods of a NotReady node',
-    manual: 'docs/reference/failover.md#trade-offs',
+    manual: 'docs/high-availability.md#trade-offs',
     covers: ({ harm, role, service, traffic, pod }, { topology, fault }) =>
       topology === 'routed' &&
       fault === 'api-lost' &&

@@ -5,7 +5,7 @@ import { PAGES, textOf } from './pages.ts';
 
 test('each benchmark is cited by a page, or has a row in the internals', () => {
   const cited = PAGES.flatMap(({ text }) => [...text.matchAll(/ONLY=([\w-]+)/g)]);
-  const table = textOf('docs/internals/benchmarks.md');
+  const table = textOf('docs/reference/benchmarks.md');
   const named = new Set([...cited, ...table.matchAll(/`([\w-]+)`/g)].map(([, name]) => name));
   assert.deepEqual(
     Object.keys(BENCHES).filter((name) => !named.has(name)),

@@ -8,7 +8,7 @@ import { PAGES, type Page, ROOT, USER_PAGES } from './pages.ts';
 
 /** Everything from which an operator copies examples. The demo's lab has a subnet of its own. */
 const EXAMPLES: readonly Page[] = [
-  ...USER_PAGES.filter(({ path }) => path !== 'docs/demo.md'),
+  ...USER_PAGES.filter(({ path }) => path !== 'docs/quick-start.md'),
   ...PAGES.filter(({ path }) => path.startsWith('docs/reference/')),
   ...globSync(['packaging/{helm,examples}/**', 'docs/images/*.svg', 'etc/*'], { cwd: ROOT })
     .filter((path) => statSync(join(ROOT, path)).isFile())

@@ -8,7 +8,7 @@ import { blocksOf, sectionOf, textOf, USER_PAGES } from './pages.ts';
 /** These have separate sections for Helm, or are about one way to run lbd. */
 const EXEMPT_PAGES = [
   'README.md',
-  'docs/demo.md',
+  'docs/quick-start.md',
   'docs/quick-start.md',
   'docs/packages.md',
   'docs/helm.md',
@@ -37,17 +37,17 @@ test('helm.md#configure also says how to apply a change, so other pages need onl
   assert.ok(blocksOf(section).some(({ text }) => text.startsWith('helm upgrade ')));
 });
 
-test('troubleshooting begins with commands of docs/kubectl.md', () => {
+test('troubleshooting begins with commands of docs/maintenance.md', () => {
   const [first] = blocksOf(textOf('docs/troubleshooting.md'));
   assert.ok(first);
   for (const command of first.text.trim().split('\n')) {
     assert.match(command, /^kubectl /);
-    assert.ok(textOf('docs/kubectl.md').includes(`\n${command}\n`), command);
+    assert.ok(textOf('docs/maintenance.md').includes(`\n${command}\n`), command);
   }
 });
 
 test("each distribution has a command that can replace the quick start's import", () => {
-  const rows = [...textOf('docs/distributions.md').matchAll(/^\| (\w+)[^|]*\| `(.* images import -)` \|$/gm)];
+  const rows = [...textOf('docs/compatibility.md').matchAll(/^\| (\w+)[^|]*\| `(.* images import -)` \|$/gm)];
   assert.deepEqual(
     rows.map(([, name]) => name),
     ['kubeadm', 'k3s', 'RKE2', 'k0s', 'MicroK8s'],

@@ -32,7 +32,7 @@ const BACKGROUND = /For\s+background\b.*?\.\s/gs;
 /** These are for contributors. */
 const MAY_CITE_INTERNALS = ['docs/architecture.md'];
 /** Any page may link to the index. */
-const OPEN_INTERNALS = ['docs/internals/README.md'];
+const OPEN_INTERNALS = ['docs/README.md'];
 
 describe('the documentation', () => {
   test('has only links that lead to a file and a heading', () => {

@@ -9,7 +9,7 @@ import { ROOT, textOf } from './pages.ts';
 
 const quotedIn = (text: string): readonly string[] => text.match(/(?<=`)[\w./-]+(?=`)/g) ?? [];
 
-const PAGE = textOf('docs/internals/ownership.md');
+const PAGE = textOf('docs/design/ownership.md');
 const MECHANISMS = [...PAGE.matchAll(/^\| (\d+) \|[^|]+\|[^|]+\|([^|]+)\| `([^`]+\.ts)` \|$/gm)].map(
   ([, row, logged = '', file = '']) => ({ row: Number(row), logged: quotedIn(logged), file }),
 );
@@ -31,5 +31,5 @@ test('the rows of the ownership page name existing files, reasons, log events an
 });
 
 test('the troubleshooting page links to the ownership page', () => {
-  assert.match(textOf('docs/troubleshooting.md'), /\]\(internals\/ownership\.md/);
+  assert.match(textOf('docs/troubleshooting.md'), /\]\(design\/ownership\.md/);
 });

@@ -21,17 +21,17 @@ test('the download URLs have the version of package.json', () => {
   );
   assert.deepEqual(
     [...new Set(named.map(({ path }) => path))],
-    ['docs/helm.md', 'docs/packages.md', 'docs/reference/import.md', ignition],
+    ['docs/helm.md', 'docs/packages.md', 'docs/import.md', ignition],
   );
   for (const { path, version } of named) assert.equal(version, MANUAL_VERSION, path);
 });
 
 test('the upgrade notes have the downgrade to the previous release', () => {
   const [, previous] = [...textOf('CHANGELOG.md').matchAll(/^## (\S+), /gm)].map(([, version]) => version);
-  assert.ok(textOf('docs/reference/upgrades.md').includes(`\n## Downgrade to ${previous}\n`), previous);
+  assert.ok(textOf('docs/upgrades.md').includes(`\n## Downgrade to ${previous}\n`), previous);
 });
 
-test('docs/reference/host-setup.md says which package enables lbd, as their scripts do it', () => {
+test('docs/packages.md says which package enables lbd, as their scripts do it', () => {
   const read = (path: string): string => readFileSync(join(ROOT, path), 'utf8');
   // A command, not the advice that the scripts print.
   const enables = (script: string): boolean =>
@@ -46,12 +46,9 @@ test('docs/reference/host-setup.md says which package enables lbd, as their scri
   ];
   assert.deepEqual(scripts.filter(enables), ['packaging/deb/postinst']);
   assert.deepEqual(scripts.filter(presets), ['scripts/build-rpm.ts']);
-  assert.match(read('docs/reference/host-setup.md'), /installing the `\.deb` enables and starts lbd/);
-  assert.match(read('docs/reference/host-setup.md'), /The archive never enables it/);
-  assert.match(
-    read('docs/reference/host-setup.md'),
-    /The `\.rpm` enables it only where the systemd presets say so/,
-  );
+  assert.match(read('docs/packages.md'), /installing the `\.deb` enables and starts lbd/);
+  assert.match(read('docs/packages.md'), /The archive never enables it/);
+  assert.match(read('docs/packages.md'), /The `\.rpm` enables it only where the systemd presets say so/);
 });
 
 test('the example for cloud-init installs by the commands of docs/packages.md, and first the program that downloads', () => {

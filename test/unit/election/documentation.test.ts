@@ -8,19 +8,19 @@ import { FAILOVER_PROBING_MS } from '../../../src/iface/probing/failover-probe-g
 
 /** Compares the settings and times in the documentation with the code. */
 
-const TIMING = read('reference/timers.md');
+const TIMING = read('high-availability.md');
 
 function read(page: string): string {
   return readFileSync(new URL(`../../../docs/${page}`, import.meta.url), 'utf8');
 }
 
-test('docs/reference/timers.md explains for every setting what a higher and a lower value do', () => {
+test('docs/high-availability.md explains for every setting what a higher and a lower value do', () => {
   const rows = TIMING.slice(TIMING.indexOf('| Setting | Higher | Lower |')).split('\n\n', 1)[0] ?? '';
   const named = rows.split('\n').flatMap((row) => row.split(' | ', 1)[0]?.match(/(?<=`)[a-z_]+(?=`)/g) ?? []);
   assert.deepEqual(named.sort(), Object.keys(TIMING_KEYS).sort());
 });
 
-test('docs/reference/timers.md lists the times of the profiles that the formulas give', () => {
+test('docs/high-availability.md lists the times of the profiles that the formulas give', () => {
   const formulas: readonly (readonly [string, (settings: ElectionSettings) => number])[] = [
     ['detection', detectionMs],
     [
@@ -51,6 +51,6 @@ test('docs/internals explains heartbeats and isolation with the times of the pro
     `only when no host has heard from the owner for ${takeoverFloorMs} ms`,
     `hears from none for \`settle\` (${settleMs / 1_000} s`,
   ];
-  const text = (read('internals/failures.md') + read('internals/ownership.md')).replaceAll('\n', ' ');
+  const text = (read('design/failover.md') + read('design/ownership.md')).replaceAll('\n', ' ');
   for (const sentence of sentences) assert.ok(text.includes(sentence), sentence);
 });

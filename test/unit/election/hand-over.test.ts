@@ -21,7 +21,7 @@ import {
 } from './ownership-cluster.ts';
 
 const IPS = Array.from({ length: 60 }, (_, index) => address(index));
-/** The longest overlap of healthy hosts without packet loss (docs/internals/moves.md). */
+/** The longest overlap of healthy hosts without packet loss (docs/design/moves.md). */
 const OVERLAP_LIMIT_MS = 50;
 
 function settled(options: ClusterOptions, ips: readonly Ip[] = IPS): Cluster {

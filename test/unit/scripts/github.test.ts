@@ -156,10 +156,10 @@ test('the Pages site is the directory that `make release` fills', () => {
   assert.equal(stepWith('actions/upload-pages-artifact').with?.['path'], releaseDirectory(false));
 });
 
-test('docs/internals/releasing.md names every secret and variable', () => {
+test('docs/design/releasing.md names every secret and variable', () => {
   const names = PATHS.flatMap((path) => read(path).match(/(?<=\b(?:secrets|vars)\.)\w+/g) ?? []);
   assert.notEqual(names.length, 0);
-  for (const name of names) assert.ok(read('docs/internals/releasing.md').includes(`\`${name}\``), name);
+  for (const name of names) assert.ok(read('docs/design/releasing.md').includes(`\`${name}\``), name);
 });
 
 test('Dependabot updates Node.js with its types, apart from other packages and within the major version', () => {

@@ -78,7 +78,7 @@ test('check names the setting or the tag that prevents a release', (context) => 
   const cases: readonly (readonly [Changes, RegExp])[] = [
     [
       { REGISTRY: '' },
-      /the variable REGISTRY is not set: see "Set up GitHub" in docs\/internals\/releasing\.md/,
+      /the variable REGISTRY is not set: see "Set up GitHub" in docs\/design\/releasing\.md/,
     ],
     [{ REGISTRY: 'https://registry.example' }, /HOST or HOST\/PATH, without a scheme/],
     [{ REGISTRY: 'some-org' }, /"some-org\/some-org\/lbd\/lbd" is not a valid image name/],
@@ -101,7 +101,7 @@ test('check names the setting or the tag that prevents a release', (context) => 
   }
   const undated = publish(context, 'check', {}, { 'CHANGELOG.md': '## 0.10.0, unreleased\n' });
   assert.match(undated.stderr, /expected that version and its date/);
-  assert.match(readFileSync(join(ROOT, 'docs/internals/releasing.md'), 'utf8'), /^#+ Set up GitHub$/m);
+  assert.match(readFileSync(join(ROOT, 'docs/design/releasing.md'), 'utf8'), /^#+ Set up GitHub$/m);
 });
 
 test("push uses the repository's name in lower case, unless the registry has a path", (context) => {

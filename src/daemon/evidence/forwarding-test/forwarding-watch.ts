@@ -61,7 +61,7 @@ export type ForwardingWatchOptions = BootPhaseOptions &
     readonly onProxyChange: () => void;
   };
 
-/** Finds out whether this host can forward the traffic of Services, and gossips the result. See docs/internals/forwarding.md. */
+/** Finds out whether this host can forward the traffic of Services, and gossips the result. See docs/design/health.md. */
 export class ForwardingWatch {
   readonly probeFacts = new ProbeFacts(() => this.#publish());
   #agentHealth: () => AgentHealth | undefined = () => undefined;

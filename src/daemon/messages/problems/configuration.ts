@@ -147,7 +147,7 @@ export const CONFIGURATION_PROBLEMS = {
     },
     remedy: 'lbctl check',
     meaning:
-      "This host cannot read Services from the API server, so it filters by their last known ports. A port that was added since is dropped here, even if kube-proxy serves it. The host's own ports and NodePorts stay closed. The [firewall reference](firewall.md#without-the-api-server) has the limits.",
+      "This host cannot read Services from the API server, so it filters by their last known ports. A port that was added since is dropped here, even if kube-proxy serves it. The host's own ports and NodePorts stay closed. The [firewall reference](../firewall.md#without-the-api-server) has the limits.",
     action:
       "Restore lbd's access to the API server. If a new port is needed sooner, run `lbctl drain` to move the VIPs to other hosts, or set `service_ports_only = false` on this host.",
   },

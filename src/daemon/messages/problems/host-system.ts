@@ -63,7 +63,7 @@ export const HOST_SYSTEM_PROBLEMS = {
     text: "the kernel's conntrack table is full, so this host drops new connections; raise net.netfilter.nf_conntrack_max (now {max})",
     remedy: CONNTRACK_SYSCTLS,
     meaning:
-      'The host has been unable to open any new flow for 10 s, even over loopback. Open connections go on. It [gives its VIPs up](forwarding-test.md#when-the-conntrack-table-is-full), unless a table was full within the last hour. If the count is far below the limit, a firewall drops all new outgoing flows instead.',
+      'The host has been unable to open any new flow for 10 s, even over loopback. Open connections go on. It [gives its VIPs up](../high-availability.md#when-the-conntrack-table-is-full), unless a table was full within the last hour. If the count is far below the limit, a firewall drops all new outgoing flows instead.',
     action: `${RAISE_CONNTRACK_MAX} The error ends a minute later. Run \`lbctl rebalance\` to bring layer 2 VIPs back.`,
   },
   'sockets-not-stored': {
@@ -175,7 +175,7 @@ export const HOST_SYSTEM_PROBLEMS = {
     meaning:
       "A VIP's new owner forwards packets of existing connections to the previous owner or, for an active-active VIP, to the host that has the connection. These packets pass through the output chain untracked. The firewall dropped a test packet, so lbd lets these connections be reset rather than hang.",
     action:
-      'Add an accept rule to the chain that drops the packets, and to the saved firewall configuration. The command below is for the table `inet filter`. With iptables and ip6tables, use `-I OUTPUT -m conntrack --ctstate UNTRACKED -j ACCEPT`. For ufw, see the [firewall reference](firewall.md). lbd detects the change within 30 s. Without `spread`, setting `[local] keep_connections = false` also clears the warning.',
+      'Add an accept rule to the chain that drops the packets, and to the saved firewall configuration. The command below is for the table `inet filter`. With iptables and ip6tables, use `-I OUTPUT -m conntrack --ctstate UNTRACKED -j ACCEPT`. For ufw, see the [firewall reference](../firewall.md). lbd detects the change within 30 s. Without `spread`, setting `[local] keep_connections = false` also clears the warning.',
   },
   'connections-no-next-hop': {
     severity: 'warning',

@@ -102,7 +102,7 @@ export const NIC_PROBLEMS = {
     },
     remedy: 'lbctl check',
     meaning:
-      "[Cilium rewrites requests from a VIP network](firewall.md#with-cilium), so that they look like packets that were sent to a pod's IP. The warning about lbd's filter ends 10 minutes after the last drop.",
+      "[Cilium rewrites requests from a VIP network](../firewall.md#with-cilium), so that they look like packets that were sent to a pod's IP. The warning about lbd's filter ends 10 minutes after the last drop.",
     action:
       "For lbd's filter, use Cilium's BPF host routing, or give the host a static address on the NIC. Both open pods to that network. For `rp_filter`, set it to 2 on the NIC.",
   },

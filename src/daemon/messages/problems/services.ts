@@ -109,7 +109,7 @@ export const SERVICE_PROBLEMS = {
     meaning:
       "At each start, k3s takes the node's IP from the NIC in `--flannel-iface`, and exits if that NIC has a second IPv4 address.",
     action:
-      'Run `lbctl setup` on that host, or [set the node IP](../distributions.md#set-the-node-ip) and restart k3s.',
+      'Run `lbctl setup` on that host, or [set the node IP](../compatibility.md#set-the-node-ip) and restart k3s.',
   },
   'address-of-host': {
     severity: 'warning',

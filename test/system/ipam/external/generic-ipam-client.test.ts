@@ -15,7 +15,7 @@ import type { ServiceKey } from '../../../../src/kube/types.ts';
 import { compareIps } from '../../../../src/lib/ip.ts';
 import { ip, range } from '../../../unit/ipam/fixtures.ts';
 
-const PAGE = readFileSync(new URL('../../../../docs/reference/ipam-api.md', import.meta.url), 'utf8');
+const PAGE = readFileSync(new URL('../../../../docs/external-ipam.md', import.meta.url), 'utf8');
 const POOLS = [{ name: 'web', ranges: [range('192.0.2.0/24')] }];
 
 function wanted(address: string, service: string): WantedRecord {
@@ -23,7 +23,7 @@ function wanted(address: string, service: string): WantedRecord {
   return { ip: ip(address), service: service as ServiceKey, hostName: undefined, ...how };
 }
 
-test('the example server of docs/reference/ipam-api.md keeps the records of lbd in its CSV file', async (t) => {
+test('the example server of docs/external-ipam.md keeps the records of lbd in its CSV file', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'lbd-register-'));
   const [program, file, tokenFile] = ['register.py', 'addresses.csv', 'token'].map((name) =>
     join(directory, name),

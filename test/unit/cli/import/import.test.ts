@@ -175,8 +175,8 @@ const ODD_NAMES: Readonly<Record<string, string>> = {
   Pod: 'pods',
 };
 
-test('docs/reference/import.md names every resource that lbctl import reads', () => {
-  const manual = readFileSync(new URL('../../../../docs/reference/import.md', import.meta.url), 'utf8');
+test('docs/import.md names every resource that lbctl import reads', () => {
+  const manual = readFileSync(new URL('../../../../docs/import.md', import.meta.url), 'utf8');
   const projects = {
     metallb: METALLB,
     purelb: PURELB,

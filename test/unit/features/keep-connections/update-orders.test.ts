@@ -108,7 +108,7 @@ function* cases(disruption: Disruption) {
           }
           return missed.size === 0;
         };
-        // The limit in docs/internals/moves.md.
+        // The limit in docs/design/moves.md.
         const mayMiss = entry !== owners.at(-1) && hosts.length > 3 && behind.length > 0;
         yield { mayMiss, reachesAll, name: `owners ${owners}, behind ${behind}, client at ${entry}` };
       }

@@ -1,4 +1,4 @@
-/** Runs random scenarios with today's sources and with those of another commit. See docs/internals/testing.md. */
+/** Runs random scenarios with today's sources and with those of another commit. See docs/design/testing.md. */
 
 import { execFileSync } from 'node:child_process';
 import * as fc from 'fast-check';
