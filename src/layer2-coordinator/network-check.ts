@@ -5,6 +5,12 @@
  * Silence alone proves nothing: the gateway may be down, or a switch may filter the probes (safety rule 15). So a host is
  * `unreachable`, and ranks last for the network's VIPs, only while another live member reports a better state. A host with VIPs
  * there waits first. If the whole network has failed, the other members notice that meanwhile, and no VIP moves.
+ *
+ * - An `unreachable` host may miss another owner with its probes, so it takes over only after that owner's VIPs have expired.
+ * - A host that reaches only the gateway stays eligible. It may be in the wrong VLAN, but a switch that isolates ports looks the same.
+ * - A standby waits `takeover_floor` if the owner has lost its carrier, because its own port may be the next to go down.
+ * - A VIP counts as silent only while its owner answers. On a NIC without an address, lbd answers the other members itself, for an IP in
+ *   169.254.0.0/16 that it derives from the MAC. It answers only ARP, so IPv6 VIPs there are not verified one by one.
  */
 
 import { isUsableLink, linkAttachment, macsOf, REACH, witnessIpOf } from '../election/attachments.ts';

@@ -1,3 +1,17 @@
+/**
+ * Flap damping for all mechanisms that react to a repeated failure. Each has its policy beside its code:
+ *
+ *   what grows                                                  policy                    in
+ *   the delay before a silent VIP moves again                   SILENT_VIP_MOVE_DAMPING   election/ownership/silent-vips.ts
+ *   the failback delay after the preferred host has failed      FAILBACK_DAMPING          election/ownership/failback.ts
+ *   how long a host must pass the forwarding test               RECOVERY_DAMPING          daemon/evidence/forwarding-test/verdict.ts
+ *   how long a recovered port must fail the Service probe       REPEAT_DAMPING            features/service-probe/checks.ts
+ *   the pause between probes on behalf of an unprobeable port   DETOUR_DAMPING            features/service-probe/port-records.ts
+ *   the failed tests before a flapping pod is avoided           DAMPING                   features/dead-nodes/silent-pods.ts
+ *   the passed checks that kube-proxy needs                     READINESS_DAMPING         kube/health-checks.ts
+ *   the timeout of an [[address]]'s check                       CHECK_TIMEOUT_DAMPING     health-checks/check-state.ts
+ */
+
 import { type Instant, NEVER } from './time.ts';
 
 /** How a flap damper's delay grows and when it resets. Delays are in the caller's unit: ms, or a number of successful health checks. */

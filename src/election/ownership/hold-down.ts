@@ -3,6 +3,9 @@
  * - After startup, and on a new segment, for the other hosts' first packets.
  * - After an isolation, for other isolated hosts. Otherwise a switch that starts port by port would give all VIPs to its first port.
  * - After a stall, until a peer has confirmed this host's claims.
+ *
+ * In a cluster of three or more hosts, a starting host neither renews nor claims VIPs in a subnet until it has heard another host there.
+ * If it hears none for `settle`, it is isolated in that subnet, and reports that over another one, so that nobody waits for it.
  */
 
 import { after, earliest, type Instant, latest, NEVER, skipStall } from '../../lib/time.ts';

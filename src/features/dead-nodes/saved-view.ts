@@ -1,6 +1,9 @@
 /**
  * The part of the cluster that the next lbd process needs to go on avoiding a dead node, which may have had the only API server. It has
  * inputs, not rules: that process probes the node again, and uses them only while kube-proxy's metrics show no newer change.
+ *
+ * The file is written when the watches fail or lbd exits. So it does not help after a stop or a reboot, a restart before the node died,
+ * or a crash before the watches failed. Nor does it without kube-proxy's metrics, as with Cilium.
  */
 
 import * as z from 'zod/mini';

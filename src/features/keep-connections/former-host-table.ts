@@ -19,6 +19,10 @@
  * maps already skip that host, and the kernel expires the element, so the delay ends without lbd.
  *
  * The comments show each IPv4 rule in nft's syntax, without `counter` and `device iif`. `former-host-table.nft` has nft's own listing.
+ *
+ * Recent kernels reject rules that write to a packet in a user namespace. There the table leaves the TTL alone: the host that has the
+ * VIP begins the search, and any other continues it. A packet that no host knows then circles until its TTL runs down, so a rate limit
+ * applies to those that go back to the owner. Both kinds of host can share a cluster.
  */
 
 import type { IfIndex } from '../../iface/types.ts';

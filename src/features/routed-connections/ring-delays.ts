@@ -4,6 +4,9 @@
  *
  * Hosts skip a peer at slightly different times, and a round can then end on any of them. So the delay begins when a peer misses its first
  * probes, which is before any host skips it. It begins again when this host skips the peer, and does not end early when that returns.
+ *
+ * A ring that has lost all its peers drops these packets at once, which covers two hosts, and the isolated host itself. The table
+ * records the peers and the end of each delay, so a restart of lbd continues a delay, and begins one if a peer is missing.
  */
 
 import type { IfIndex } from '../../iface/types.ts';

@@ -1,4 +1,10 @@
-/** Decides which hosts form the ring of each NIC. Pure. */
+/**
+ * Decides which hosts form the ring of each NIC. Pure.
+ *
+ * A host gossips `ringAddresses` while it has the rules and its firewall lets a test packet out. It leaves while a neighbour gossips
+ * that its packets do not arrive. While hosts disagree on the members, a packet that no host knows may end on another host than the
+ * first. If that host lacks the VIP, it resets the connection, because its kube-proxy might drop the packet.
+ */
 
 import type { Peers } from '../../election/peers.ts';
 import type { Ip } from '../../lib/ip.ts';

@@ -1,6 +1,13 @@
 /**
  * What this host remembers of each port of a VIP, from the observer's reports: when clients were answered, and whether probes work there.
  * It decides which reports are worth a probe. A scanner, a syslog server and a port with bursts of clients must not cause probes for ever.
+ *
+ *   the observer shows                                       lbd
+ *   clients of a TCP port go unanswered                      checks that port
+ *   clients of a port that probes cannot judge do            checks ports of two namespaces instead, ever more rarely
+ *   this host stops forwarding a UDP port's datagrams        does the same, counted apart
+ *   a busy port falls silent                                 checks it, because the observer misses drops before the IP layer
+ *   a port's first answer                                    probes it once. If that is lost, and again later, probes are no evidence there
  */
 
 import { FlapDamper } from '../../lib/flap-damper.ts';

@@ -6,6 +6,9 @@
  * Announcements that clients are waiting for are sent at once. Others wait for the switch port's ARP rate limit
  * (`frame-rate-limit.ts`). If a large failover exceeds that limit anyway, only `FRAMES_PER_S` applies. All ARP requests are sent before
  * any ARP reply. A slow round follows the series (`slow-round.ts`).
+ *
+ * lbd also announces after a hand-over has ended, for clients that resolved the VIP while both hosts answered, and once for each VIP
+ * that it adopts at its start, because the NIC may have a new MAC.
  */
 
 import { Alarms } from '../../lib/alarms.ts';

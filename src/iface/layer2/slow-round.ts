@@ -2,6 +2,9 @@
  * One more announcement, at a low rate, for VIPs that have moved or were announced in bursts. A router that throttles ARP or NDP drops
  * the end of each burst, so it misses the same VIPs every time, and keeps their old MAC until its entries expire. Its limit may apply to
  * all hosts together, so the hosts that own VIPs share one rate.
+ *
+ * VIPs that are new to lbd may not be new to the router, which can still have the MACs of another load balancer, or of a cluster that
+ * was rebuilt with the same pool.
  */
 
 import { familyOf, type Ip } from '../../lib/ip.ts';

@@ -16,6 +16,15 @@
  *
  * Services often arrive in a burst, and each needs an urgent probe unless its address was probed ahead. So for one second, other
  * frames leave room for ten such probes (`reserveForService()`). `newVip` frames do so only after a second Service has arrived.
+ *
+ * A host still exceeds the switch's limit when it:
+ * - takes over more than four VIPs at once, or adds more than four at boot
+ * - gets more than ten new Services at once whose addresses it has not probed ahead, or fewer while it is starting or still announcing
+ * - has an `announce_interval` that is too short for its number of VIPs
+ * - polls an owner whose lbd hangs while its kernel answers
+ * - takes over VIPs while `reachability.ts` probes the failed host
+ * - is isolated from more than ten hosts, because its kernel sends one request per second for each
+ * - takes over as the last of two hosts, and then probes its gateway 10 times per second
  */
 
 import { familyOf, type Ip } from '../../lib/ip.ts';

@@ -1,6 +1,14 @@
 /**
  * The facts that say whether routers learn a routed VIP from a host, and how long they keep its routes without lbd. Only the host
  * knows its own BGP peers, sessions and rules. A host without these facts is assumed to advertise everything.
+ *
+ * Standbys may wait for a host's lbd for at most 80 % of the time for which its routers keep the routes, and at most 12 s:
+ *
+ *   its lbd                         default `hold_time`               `bfd = "300ms"`                     BIRD or FRR advertises
+ *   restarts                        7 s                               2 s                                 12 s
+ *   crashes                         7 s; 0 without graceful restart   0.7 s; 0 without graceful restart   12 s
+ *   is silent, the kernel answers   4 s                               0.7 s                               12 s
+ *   is unreachable with its host    1 s                               0.7 s                               1 s
  */
 
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';

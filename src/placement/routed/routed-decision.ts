@@ -15,6 +15,9 @@
  *
  * Routers use a route as soon as they get it, so the gate (`route-gate.ts`) applies before a VIP comes. A flaw that an established host
  * gets later moves nothing, unless it makes the host ineligible.
+ *
+ * A host adds a VIP without waiting for a test in a failover. It also does if it already confirms the VIP's selectors, because the wait
+ * would cancel that confirmation. A standby that has failed its last test does not step in beside a more preferred one that has not.
  */
 
 import { failsCheck } from '../facts/health.ts';

@@ -1,6 +1,6 @@
 /**
  * Flap damping and doubts depend on timing, so the oracle takes them from lbd's reports. It accepts one only if the plan has given a cause,
- * and only for as long as docs/design/ownership.md allows.
+ * and only for as long as the policies in src/lib/flap-damper.ts allow.
  */
 
 import { familyOf } from '../plan/addresses.ts';
@@ -13,7 +13,7 @@ const FAILBACK = { firstMs: 10_000, factor: 3, maxMs: 3_600_000 };
 const MAX_AWAITED_FLAPS = 2;
 /** How long a host must pass the forwarding test, from its second failure on. */
 const RECOVERY = { firstMs: 60_000, factor: 2, maxMs: 960_000 };
-/** The longest boot phase (docs/design/moves.md). */
+/** The longest boot phase (`boot-phase.ts`). */
 const MAX_BOOT_MS = 120_000;
 const SHUTDOWNS: readonly Verb[] = ['shut-down', 'power-off'];
 

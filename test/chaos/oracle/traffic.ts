@@ -69,7 +69,7 @@ function survivesForwardingFault(model: Model, vip: Vip, service: string): boole
   if (detail === 'sysctl') return reachesPods;
   if (detail === 'proxy') return true;
   if (detail === 'chain') {
-    // Only the Service probe finds this fault. docs/design/health.md says where it has no verdict.
+    // Only the Service probe finds this fault. Its exclusions.ts says where it has no verdict.
     const hasControl = !model.config.noKeep && (!policy || model.hosts.length > 2);
     const canBeProbed = protocols !== 'UDP' && vip.pool !== 'dmz' && (!ranges || ranges.includes('hosts'));
     return reachesPods && (!entersThere || (hasControl && canBeProbed));

@@ -1,4 +1,4 @@
-/** Works out where each VIP belongs, by the rules of docs/design/ownership.md and forwarding.md. It uses none of lbd's code. */
+/** Works out where each VIP belongs, by the rules of docs/design/ownership.md and health.md. It uses none of lbd's code. */
 
 import { addressesOf, type ServiceObject } from '../../support/lab/lab-api.ts';
 import { familyOf, poolOf, STATIC_VIPS } from '../plan/addresses.ts';

@@ -42,15 +42,14 @@ function timesOf(name: string): readonly number[] {
   return texts.map((text) => Number.parseFloat(text) * (text.endsWith(' ms') ? 1 : 1_000));
 }
 
-test('docs/internals explains heartbeats and isolation with the times of the profile lan', () => {
-  const { heartbeatMs, inquiryMs, isolationMs, takeoverFloorMs, settleMs } = PROFILES.lan;
+test('docs/design/failover.md explains heartbeats and isolation with the times of the profile lan', () => {
+  const { heartbeatMs, inquiryMs, isolationMs, takeoverFloorMs } = PROFILES.lan;
   const sentences = [
     `a heartbeat every ${heartbeatMs} ms`,
     `directly and through other members, for ${inquiryMs} ms`,
     `receives nothing for ${isolationMs} ms releases its VIPs`,
     `only when no host has heard from the owner for ${takeoverFloorMs} ms`,
-    `hears from none for \`settle\` (${settleMs / 1_000} s`,
   ];
-  const text = (read('design/failover.md') + read('design/ownership.md')).replaceAll('\n', ' ');
+  const text = read('design/failover.md').replaceAll('\n', ' ');
   for (const sentence of sentences) assert.ok(text.includes(sentence), sentence);
 });

@@ -11,6 +11,9 @@
  *   the API server                            lbd has not listed the endpoints             30 s
  *
  * Conditions that a healthy host may never meet have a timeout. It starts when all waits without a timeout have ended.
+ *
+ * One pod per family is enough, so a dead pod or one tenant's NetworkPolicy does not hold the host back. A host that reaches the limit
+ * in `boot-phase.ts` gossips for a while that its test failed, so that hosts that are still booting do not hand their VIPs over to it.
  */
 
 import type { ProxyRules } from '../../../kube/io/kube-proxy-metrics.ts';

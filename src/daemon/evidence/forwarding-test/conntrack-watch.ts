@@ -12,6 +12,9 @@
  *
  * The count alone proves nothing: at the limit, the kernel evicts entries that are not assured. So flows decide, and the count only
  * says when to test them.
+ *
+ * A test flow is a datagram over loopback, for which the kernel returns EPERM if it gets no entry. While flows are refused, a kube-proxy
+ * that does not answer is not down. Hosts whose tables fill in the same second may all give their VIPs up, each of them once.
  */
 
 import type { ProxyHealth } from '../../../kube/io/kube-proxy-metrics.ts';

@@ -1,4 +1,10 @@
-/** Chooses the targets of the test connections that prove that a host can forward traffic. Pure. */
+/**
+ * Chooses the targets of the test connections that prove that a host can forward traffic. Pure.
+ *
+ * Only pods on other nodes can prove a host, because connections to its own do not cross the pod network. A host that runs all pods of
+ * the `Cluster` Services needs no pod network. So it never becomes failing for lack of an answer, and can take the VIPs of a failing
+ * host while its own state is unknown.
+ */
 
 import { isIgnoredByKubeProxy } from '../../../kube/proxy-labels.ts';
 import type { EndpointSlice, Node, NodeName, Service, ServiceKey } from '../../../kube/types.ts';

@@ -7,6 +7,9 @@
  *
  * A round that could test nothing leads to unknown in place of proven. So does a failure for which there has been no evidence for a
  * while. Rounds repeat only while they fail or are blocked.
+ *
+ * A host whose own firewall drops the test may drop its clients' packets too, so `blocked` is no proof for an optional move. All hosts
+ * may have that firewall, so the others repeat their own test when a host becomes blocked.
  */
 
 import { FlapDamper } from '../../../lib/flap-damper.ts';

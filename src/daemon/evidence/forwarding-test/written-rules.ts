@@ -1,3 +1,19 @@
+/**
+ * Finds out which endpoints kube-proxy's rules still have during its outage, in each IP family. If it has exited, it has written what
+ * lbd saw while it last answered. If it runs but cannot write, `/livez` answers 200 for another minute, and then 503 even if only one
+ * family fails. So lbd keeps a history of the endpoints. At the first 503, it reads from kube-proxy's metrics which families have a
+ * queued change, and goes back to the endpoints of their last write. Beside Cilium, the agent's answers take the place of kube-proxy's.
+ * The agent does not say what it has written, so the host also probes each of its ports once when the outage counts.
+ *
+ * lbd misses an unwritten change in these cases, and moves the VIPs only after the next one:
+ * - lbd restarts or kube-proxy exits before the first 503, or `syncPeriod` is longer than about 35 s.
+ * - The change follows kube-proxy's last successful write within a few seconds.
+ * - kube-proxy is older than 1.33, and goes on writing the other family. Its metrics have one time for both.
+ *
+ * Rules can also count as outdated although they work. A new kube-proxy that has never written reports no time, so lbd may go back
+ * through its whole history. And across a restart lbd keeps only a digest, which a harmless change alters too.
+ */
+
 import type { ProxySync } from '../../../kube/io/kube-proxy-metrics.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { LastResult } from '../../../lib/reuse/last-result.ts';

@@ -1,6 +1,10 @@
 /**
  * Sends probes: a SYN for a VIP's port in a frame to one host's MAC, and then a reset. The handshake never completes, so no application
  * accepts a connection. The sockets exist only while there are probes.
+ *
+ * A SYN-ACK from another member's MAC does not count, because a host without rules routes the probe to the owner, which answers. An
+ * unknown MAC may be the host's second NIC. After a series without any reply, one more probe goes to the host's gossip port. If that is
+ * lost too, the fault is between the two hosts, and the series does not count.
  */
 
 import { randomInt } from 'node:crypto';
