@@ -9,7 +9,6 @@ import { blocksOf, sectionOf, textOf, USER_PAGES } from './pages.ts';
 const EXEMPT_PAGES = [
   'README.md',
   'docs/quick-start.md',
-  'docs/quick-start.md',
   'docs/packages.md',
   'docs/helm.md',
   'docs/migrating.md',

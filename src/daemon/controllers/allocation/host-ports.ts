@@ -1,6 +1,13 @@
 /**
  * Finds the ports that the host needs on its own IP. kube-proxy captures a Service's port before any program sees the packets, so a
  * Service on port 22 would lock out SSH.
+ *
+ * Host processes are found by their listening sockets. A `hostPort` pod has none, so lbd connects to the port: at the host's IP, or at
+ * 127.0.0.2 once a Service has that IP and kube-proxy answers there (`host-pool.ts`). The checks miss:
+ *
+ *   - a pod that is just starting
+ *   - once a Service has the IP, a pod that binds only one `hostIP`, and any `hostPort` pod if the Service is IPv6 only
+ *   - a busy port that a Service added while lbd was stopped, unless its sharing record shows that the port is new
  */
 
 import type { AddressAvailability } from '../../../ipam/types.ts';

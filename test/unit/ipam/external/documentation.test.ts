@@ -19,7 +19,7 @@ import { ip, run } from '../fixtures.ts';
  * A comment after a Service's name says what it gets, or the reason of `lbd.io/Allocated` with which it stays pending.
  */
 
-const PATHS = ['pools.md', 'services.md', 'layer2.md', 'external-ipam.md', 'pools.md'];
+const PATHS = ['pools.md', 'services.md', 'layer2.md', 'external-ipam.md'];
 const TEXTS = PATHS.map((path) => PAGES.find((page) => page.path === `docs/${path}`)?.text ?? '');
 const PAGE = TEXTS.join('\n');
 
