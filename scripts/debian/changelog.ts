@@ -1,6 +1,6 @@
 /**
  * debian/changelog from CHANGELOG.md, whose sections are `## 0.2.0, 2027-03-01`, or `## 0.2.0, unreleased` for the version
- * being built. Their subsections, such as `### Added`, become `[ Added ]`.
+ * being built. Their subsections, such as `### Added`, become `[ Added ]`, and the rows of their tables become items.
  */
 
 export type ChangelogInputs = {
@@ -35,7 +35,7 @@ export function debianChangelog({ markdown, version, maintainer, epoch }: Change
 function paragraphs(section: string): readonly string[] {
   return section.split(/^(?=### )/m).flatMap((group) => {
     const [, heading] = /^### (.*)/.exec(group) ?? [];
-    const items = bullets(group).map(wrap);
+    const items = [...bullets(group), ...tableRows(group)].map(wrap);
     if (items.length === 0) return [];
     return [[...(heading === undefined ? [] : [`  [ ${heading} ]`]), ...items].join('\n')];
   });
@@ -47,6 +47,24 @@ function bullets(markdown: string): readonly string[] {
     .split(/^- /m)
     .slice(1)
     .map((item) => (item.split(/\n\s*\n/)[0] ?? '').replaceAll(/\s+/g, ' ').replaceAll('`', '').trim());
+}
+
+/** The rows of its tables, each on one line, with the column's heading before each cell. */
+function tableRows(markdown: string): readonly string[] {
+  return (markdown.match(/(?:^\|.*\n?)+/gm) ?? []).flatMap((table) => {
+    const [headings = [], , ...rows] = table.trim().split('\n').map(cellsOf);
+    return rows.map((cells) =>
+      cells.flatMap((cell, column) => (cell === '' ? [] : `${headings[column]}: ${cell}.`)).join(' '),
+    );
+  });
+}
+
+function cellsOf(row: string): readonly string[] {
+  return row
+    .replaceAll('`', '')
+    .split('|')
+    .slice(1, -1)
+    .map((cell) => cell.trim());
 }
 
 function wrap(text: string): string {

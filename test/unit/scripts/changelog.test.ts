@@ -48,3 +48,21 @@ lbd (0.1.0) unstable; urgency=medium
 `,
   );
 });
+
+test('debianChangelog() turns the rows of a table into items, so that no upgrade step is lost', () => {
+  const markdown = `## 0.2.0, 2027-03-01
+
+### Upgrade steps
+
+- Run the check.
+
+| If you use | Then |
+|---|---|
+| BGP | Set \`asn\` |
+| | Wait |
+`;
+  assert.match(
+    debianChangelog({ markdown, version: '0.2.0', maintainer: 'A <a@example.org>', epoch: 0 }),
+    /\* Run the check\.\n {2}\* If you use: BGP\. Then: Set asn\.\n {2}\* Then: Wait\.\n\n/,
+  );
+});
