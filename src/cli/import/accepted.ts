@@ -1,3 +1,8 @@
+/**
+ * Checks the imported tables with lbd's own parser. A table that the parser rejects is omitted. If that is a BGP rule, all routes are
+ * withheld.
+ */
+
 import { parseConfig } from '../../config/parse.ts';
 import type { ConfigProblem } from '../../config/types.ts';
 import type { Prefix } from '../../lib/ip.ts';

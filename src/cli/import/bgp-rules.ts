@@ -2,6 +2,11 @@
  * Converts the BGP advertisements of another load balancer to `[[bgp.advertise]]` rules. The other load balancer combines all
  * advertisements that match a route, and drops unmatched routes. lbd applies the first matching rule, and advertises unmatched
  * routes. So each overlap of advertisements gets its own, earlier rule. A final rule suppresses all other routes.
+ *
+ * Where lbd's limits bind, routes are rather withheld than sent without a community:
+ * - An advertisement that no longer fits is omitted (seven fully overlapping ones need 128 rules). If it has communities, its routes
+ *   are withheld, or its whole pools if the reserved rules do not suffice.
+ * - A route with too many communities is withheld.
  */
 
 import { MAX_NAMES, nodeKeys } from './selector-fields.ts';

@@ -1,6 +1,11 @@
 /**
  * Imports Cilium's BGP control plane. A CiliumBGPClusterConfig lists peers, their CiliumBGPPeerConfigs select advertisements by
  * label, and those select Services. Before Cilium 1.16, one CiliumBGPPeeringPolicy held everything.
+ *
+ * - An advertisement that selects Services by namespace or name is imported only for pools that are restricted to those Services.
+ *   The idiom `NotIn [never-used-value]` counts as no selector.
+ * - A node that several configurations of one kind select gets none of their peers.
+ * - A peer that gets only other routes, such as pod CIDRs, is omitted, and must stay in Cilium.
  */
 
 import { BOTH_FAMILIES, type Family, parseRange, rangeSize } from '../../lib/ip.ts';

@@ -1,4 +1,8 @@
-/** Imports CiliumBGPNodeConfigOverrides. Each gives the Node of the same name its own AS number or source addresses. */
+/**
+ * Imports CiliumBGPNodeConfigOverrides. Each gives the Node of the same name its own AS number or source addresses.
+ *
+ * The node gets a copy of the peer with `local_asn` or `source`. The copies count towards lbd's limit on peers.
+ */
 
 import { MAX_ASN, NO_LISTEN_WARNING, ROUTER_ID_NOTE } from './bgp.ts';
 import type { ImportedPeer } from './routing.ts';

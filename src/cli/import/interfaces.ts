@@ -1,4 +1,9 @@
-/** Converts the interface names and regular expressions of other projects to lbd's glob patterns (`*` and `?`). */
+/**
+ * Converts the interface names and regular expressions of other projects to lbd's glob patterns (`*` and `?`).
+ *
+ * `^eth[12]$` becomes `eth1` and `eth2`. Where no exact patterns exist, the import says so and approximates: `^enp[0-9]+s[0-9]+`
+ * becomes `enp?*s?*`.
+ */
 
 import { MAX_INTERFACES } from '../../config/schema/schema-text.ts';
 import { type Atom, type Sequence, sequencesOf } from './name-expression.ts';

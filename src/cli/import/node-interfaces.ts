@@ -1,6 +1,9 @@
 /**
  * Builds `[pool.node_interfaces]` for a pool whose NICs differ between nodes. Other load balancers select those nodes by labels,
  * while lbd names them. So a node that cannot be named is left out of the pool: `interfaces` could be another network there.
+ *
+ * The most general advertisement sets `interfaces`. Without Nodes in the input, each `kubernetes.io/hostname` value is taken as a
+ * Node's name, and the nodes that other labels select are left out.
  */
 
 import { MAX_NODES } from '../../config/schema/pool-schema.ts';

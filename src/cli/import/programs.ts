@@ -1,4 +1,10 @@
-/** Handles what is set on the old load balancer's own pods: their flags, their environment and their nodes. */
+/**
+ * Handles what is set on the old load balancer's own pods: their flags, their environment and their nodes.
+ *
+ * Pods are recognised by their images and variables. The names of all flags and variables that are not converted are reported, except
+ * those for logging, metrics, TLS and the connections between these pods. Helm values get the old DaemonSet's `nodeSelector` and
+ * `affinity`, and its `tolerations` if a Node has a taint that it does not tolerate.
+ */
 
 import { fullListOf, type RawRecord, recordOf } from '../../kube/raw.ts';
 import type { Project } from './project.ts';

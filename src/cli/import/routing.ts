@@ -1,4 +1,16 @@
-/** Builds `[bgp]` and the pools' BGP aggregates from the peers and advertisements imported from another load balancer. */
+/**
+ * Builds `[bgp]` and the pools' BGP aggregates from the peers and advertisements imported from another load balancer.
+ *
+ * - A peer with an unknown field, a VRF, a peer group or a routing policy is disabled, because that might restrict it.
+ * - An advertisement with an unknown field, or a well-known community that lbd lacks, is omitted. If it has communities, its routes
+ *   are withheld, even if another advertisement selects them.
+ * - Without any peer, no rule can express an advertisement's selectors, peers or communities, so its pool is disabled.
+ * - If a peer received only one family of a dual-stack pool, a rule with `family` withholds the other. If another advertisement gave
+ *   the peer that family, this one does not give it the pool.
+ * - Peers get host routes instead of an aggregate if a rule has a Service selector, or if pools share the aggregate and only some
+ *   have communities or are withheld.
+ * - On peers and rules, a selector that only lists `kubernetes.io/hostname` values becomes `hosts`.
+ */
 
 import { MAX_PEERS } from '../../config/schema/bgp-schema.ts';
 import { DNS_SUBDOMAIN } from '../../config/schema/schema-text.ts';

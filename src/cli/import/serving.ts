@@ -2,6 +2,10 @@
  * Decides which nodes serve an imported pool, on which interfaces and for which Services. Other load balancers announce a layer 2 VIP
  * only if an advertisement selects it, while lbd announces them all. So a pool that must not be announced is disabled: its
  * `node_selector` matches no node, and its Services keep their VIPs but no host answers for them.
+ *
+ * A pool is also disabled if it has an unknown field, or if it is only for BGP but in the /24 or /64 of a Node, where lbd would answer
+ * ARP and NDP for it. If only some Services were announced, `service_selector` admits only those, and the pool is disabled unless the
+ * input shows that no other Service has a VIP from it.
  */
 
 import { MAX_INTERFACES } from '../../config/schema/schema-text.ts';

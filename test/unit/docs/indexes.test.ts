@@ -5,22 +5,22 @@ import { test } from 'node:test';
 import { packagedPages } from '../../../scripts/debian/documentation.ts';
 import { ROOT, textOf } from './pages.ts';
 
-/** The paths that match the pattern in a folder, and to which the folder's index has no link. */
-function unlisted(folder: string, pattern: string): readonly string[] {
-  const paths = globSync(pattern, { cwd: join(ROOT, folder) });
+/** The paths that match the pattern in docs/, and to which the index has no link. */
+function unlisted(pattern: string): readonly string[] {
+  const paths = globSync(pattern, { cwd: join(ROOT, 'docs') });
   assert.ok(paths.length > 0, pattern);
-  const index = textOf(`${folder}/README.md`);
+  const index = textOf('docs/README.md');
   return paths.filter((path) => path !== 'README.md' && !index.includes(`](${path}`));
 }
 
-for (const folder of ['docs', 'docs/reference'])
-  test(`${folder}/README.md lists each page of its folder`, () => {
-    assert.deepEqual(unlisted(folder, '*.md'), []);
-  });
+test('docs/README.md lists each page of the manual, the reference and the design', () => {
+  for (const pattern of ['*.md', 'reference/*.md', 'design/*.md']) assert.deepEqual(unlisted(pattern), []);
+});
 
-test('the index of the manual lists each other index and each example', () => {
-  assert.deepEqual(unlisted('docs', '*/README.md'), []);
-  assert.deepEqual(unlisted('docs', '../packaging/examples/*/'), []);
+test('docs/README.md links to the list of ADRs, which is the only other index, and to each example', () => {
+  assert.deepEqual(globSync('*/README.md', { cwd: join(ROOT, 'docs') }), ['adr/README.md']);
+  assert.deepEqual(unlisted('adr/README.md'), []);
+  assert.deepEqual(unlisted('../packaging/examples/*/'), []);
 });
 
 test('the package has both the README and the index of the manual, and the first links to the second', () => {

@@ -21,7 +21,7 @@ test('the download URLs have the version of package.json', () => {
   );
   assert.deepEqual(
     [...new Set(named.map(({ path }) => path))],
-    ['docs/helm.md', 'docs/packages.md', 'docs/import.md', ignition],
+    ['docs/helm.md', 'docs/import.md', 'docs/packages.md', ignition],
   );
   for (const { path, version } of named) assert.equal(version, MANUAL_VERSION, path);
 });
