@@ -5,7 +5,7 @@ import { IS_TEST_ALL } from '../../test/support/level.ts';
 import { SIMULATION_FLAGS } from '../simulation-flags.ts';
 import { labObstacle } from './lab-obstacle.ts';
 
-/** The test files of one directory. CONTRIBUTING.md says which test belongs where. */
+/** The test files of one directory. docs/design/testing.md says which test belongs where. */
 export type Suite = {
   readonly directory: string;
   /** Limits the suite to these files, without `.test.ts`. A later suite has the rest of the directory. */

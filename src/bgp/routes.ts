@@ -4,6 +4,9 @@
  * A route is advertised while it covers a usable VIP: one that is in the kernel, belongs on this host, and has an endpoint on any
  * host. So a route appears after its first VIP is added, and is withdrawn before its last VIP is removed. Unknown inputs change
  * nothing.
+ *
+ * A router that does not read delays the removal of a VIP only briefly. When a layer 2 VIP with `local = true` moves, the new owner
+ * advertises before the previous one withdraws.
  */
 
 import { FAMILY_BITS, familyOf, formatPrefix, hostPrefixOf, type Ip, type Prefix } from '../lib/ip.ts';

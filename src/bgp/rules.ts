@@ -1,6 +1,10 @@
 /**
  * Evaluates `[[bgp.advertise]]`. For each route and peer, the first matching rule applies. By default, routed VIPs are advertised and
  * layer 2 VIPs are not. If the Services on one VIP match different rules, a withholding rule wins, or else the earliest rule.
+ *
+ * Two rules keep a tenant from taking routes from others by changing a label. Under `max_prefixes`, a Service whose new labels match other
+ * rules ranks as the newest, so it displaces no other. And whether a `service_selector` replaces an aggregate with host routes depends only
+ * on the rule's `pools` and `peers`.
  */
 
 import type { BgpRuleConfig } from '../config/types.ts';

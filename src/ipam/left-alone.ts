@@ -1,4 +1,11 @@
-/** Decides which LoadBalancer Services lbd leaves to other load balancers, and why. */
+/**
+ * Decides which LoadBalancer Services lbd leaves to other load balancers, and why.
+ *
+ * lbd adopts the addresses in a status that are in its pools. It rewrites such a status only where traffic depends on it, because the
+ * previous controller may still be running, or may return. So it keeps host names, ports and that controller's conditions, but rewrites an
+ * IP that cannot be a VIP and, with `compat`, `ipMode: Proxy`. A status with only node addresses, as k3s ServiceLB writes it, is replaced as
+ * soon as lbd has a VIP for the Service. The address of a `"host"` pool is kept.
+ */
 
 import type { Service } from '../kube/types.ts';
 import { isServed, isServedClass } from '../lib/compat.ts';

@@ -1,3 +1,9 @@
+/**
+ * If the kernel has VIPs when lbd starts, lbd signals to the router that it restarted and kept its forwarding state. After a stop or a boot
+ * the kernel has none. If bgp.json is damaged, lbd briefly waits for Services and endpoints before it advertises anything. A router without
+ * graceful restart lacks the routes for that much longer. The record that lbd writes during this wait makes the next lbd wait, too.
+ */
+
 import { createHash } from 'node:crypto';
 import { closeSync } from 'node:fs';
 import type { PeerRestartState } from '../restart-state.ts';

@@ -8,6 +8,9 @@
  *   any other, such as a CNI                   down                    it stays reserved, because the program may be restarting
  *
  * lbd never closes its own session for another program, because the router may refuse that program anyway.
+ *
+ * Before the switch, the session counts as up so that the VIPs are already on `kube-lb0` at the switch. Afterwards lbd waits again if the old
+ * load balancer takes the session back, so that the two do not keep displacing each other. `known-routers.ts` stores the reservations.
  */
 
 import { after, type Instant } from '../../lib/time.ts';

@@ -1,6 +1,7 @@
 /**
  * Decides when this host applies a ConfigMap's change that ends a BGP session. If the router may refuse it, one host tries it,
- * and the others keep their sessions until it works there. docs/design/mechanisms.md has the reasons.
+ * and the others keep their sessions until it works there. A ConfigMap reaches all hosts at once, so one wrong ASN could
+ * otherwise end every session. Other changes do not wait, because a router without graceful restart would move the connections twice.
  *
  *   state     when                                                        next state
  *   applied   a new revision has such a change, and the session is up     waiting
@@ -8,6 +9,20 @@
  *   waiting   no host has a trial, and this one ranks first               trial
  *   trial     the peer changes again                                      trial
  *   trial     the session stays up, and no host waits any more            applied
+ *
+ * A waiting host has accepted the whole revision (safety rule 8), and only its speaker still uses the old entry. It does not confirm a
+ * revision that endangers a routed control plane VIP meanwhile, so it can still roll back.
+ *
+ * With `bgpWaits`, a host offers to go first. The lowest name does, but a host with `isOnlyRoute` goes last. It gossips `bgpTrials`, and
+ * after a success `bgpProofs`, which hosts with the same settings and selectors follow. A host that is dead, has refused the revision or has
+ * no session makes no offer, and so blocks nothing. Entries that share a router but differ otherwise are tried one after another.
+ *
+ *   fault                               result
+ *   the first host refuses a new edit   another host tries it
+ *   the first host rolls back           the others keep waiting
+ *   the first host is dead or stopped   the next host goes first
+ *   bgp-rollout.json is damaged         lbd applies the change
+ *   gossip is partitioned               each part has a first host
  */
 
 import type { BgpConfig, BgpPeerConfig } from '../../config/types.ts';

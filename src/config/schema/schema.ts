@@ -1,3 +1,17 @@
+/**
+ * The schema of the configuration. To add a key:
+ *
+ * 1. Put it into its table, with its check, default and description. Pools, `[[address]]`, external IPAM, gossip, BGP and `[virtual]` each
+ *    have a `*-schema.ts`, and the rest is here.
+ * 2. Add it to `config/config.ts` under its own name in camel case, and to the settings of its controller, such as `Layer2Settings`.
+ * 3. Add it to `etc/lbd.toml.example`. A test prints the missing text.
+ * 4. If it is a string that code checks, add it to `scripts/helm/string-formats.ts`.
+ * 5. If it has no effect without another key, add a warning in `config/warnings/`, or a misreading (`config/misreadings.ts`) if it cannot
+ *    be meant then.
+ *
+ * After a reload, each controller gets the new `Config` in `reconfigure()`. `daemon/run/fixed-tables.ts` has the tables that wait for a restart.
+ */
+
 import * as z from 'zod/mini';
 import { COMPAT_PROJECTS } from '../../lib/compat.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';

@@ -4,6 +4,10 @@
  *
  * A subnet counts while a member has it, alive or not. If a host loses it together with a NIC's carrier, it counts until that NIC
  * works again. An address that is removed from a working NIC leaves nothing behind.
+ *
+ * An extra address, as for a test, changes nothing on its wire: if only one host has the subnet, beside one that it shares with members on
+ * the network's NIC, and has no gateway in it, that host keeps gossiping the network. So do the members that share the other subnet. A
+ * starting host decides this from its saved members. Only at its very first start does the subnet count until it has met them.
  */
 
 import { linkOf, macsOf } from '../../election/attachments.ts';

@@ -1,4 +1,15 @@
-/** Computes the status conditions that lbd sets on a Service. Pure. */
+/**
+ * Computes the status conditions that lbd sets on a Service. Pure.
+ *
+ * `vip-location.ts` decides who serves a VIP. `Announced` keeps its last value while the allocator cannot tell, as just after its boot, or
+ * while an owner that gossip misses may still be serving. It can be wrong or `Unknown` where the allocator lacks information:
+ *
+ * - With `external_routing`, lbd assumes that another program provides the routes.
+ * - Hosts do not gossip which routes exceed `max_prefixes`, and lbd cannot see those of the old load balancer.
+ * - A host whose lbd has just started counts as working until `OUTAGE_AFTER_MS`, even without a BGP session, unless it already had the
+ *   outage before the restart.
+ * - A host without the API server keeps its last plan, and the other hosts do not know that.
+ */
 
 import { missingFamilyNote } from '../../ipam/requests.ts';
 import type { Allocation, Refusal, RefusalCode } from '../../ipam/types.ts';

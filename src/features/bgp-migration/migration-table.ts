@@ -4,6 +4,13 @@
  * The rules must exist before any old session ends, because stray packets arrive sooner than gossip. That wait may take days, in which a
  * node can really fail. So the kernel drops a connection's packets only for `DROP_MS` from the first one, and then lets the reset happen
  * (safety rule 15). If a set is full, at 65,535 connections, the packets of further ones pass.
+ *
+ * A retransmission reaches the right host only if the router hashes the restored next hops as before. A connection that begins during the
+ * gap may be lost when the route returns. A host whose session is taken back adds the tables only then, which may be too late for the
+ * first packets. `make bench ONLY=bgp-switch` measures what clients lose.
+ *
+ * Even without `compat`, a host adds the tables when new settings restart a session whose router lacks graceful restart. If all hosts apply
+ * the change together, each first keeps its old session for a moment, so that the others have their tables too.
  */
 
 import { BOTH_FAMILIES, type Family, familyOf, type Ip } from '../../lib/ip.ts';

@@ -1,4 +1,8 @@
-/** Tracks the current egress IPs, and former ones that may still have connections. Decides whether their replies reach this host. */
+/**
+ * Tracks the current egress IPs, and former ones that may still have connections. Decides whether their replies reach this host.
+ *
+ * Replies need an owner, so an egress IP stays on a host while any pod exists, even if no pod is ready.
+ */
 
 import type { PlannedVip } from '../../daemon/plan/vip-plan.ts';
 import type { MemberName } from '../../election/types.ts';

@@ -9,6 +9,11 @@
  *   stray    on the pod's node: drops replies to closed connections, which two hosts would otherwise forward to each other
  *
  * Updates change only elements, unless this host's blocks change. NAT is decided on a connection's first packet, so no gap is allowed.
+ *
+ * A block that contains a port of a Service is excluded for that Service's VIPs. The detours exist so that no tenant can shorten the list of
+ * blocks for others. A VIP also stops using a block that has run out of ports for one server, as long as other blocks have room. Until then,
+ * TCP picks again when it retransmits, and UDP has to wait. Blocks fill evenly, so one runs out only when all are almost full, or when it
+ * was in use long before the others.
  */
 
 import type { IfIndex } from '../../iface/types.ts';

@@ -13,6 +13,9 @@
  * block at once, and the rest of its share once the set of hosts is stable. If all its blocks contain Service ports, it claims
  * another at once, and closes one when the new one is acknowledged. Tenants choose those ports, so they never change a host's share,
  * and cost other tenants at most one block per host and half of the spare blocks.
+ *
+ * A host keeps its blocks while it answers ARP or NDP probes, with or without lbd, because its pods' connections continue. Gossip does not
+ * forget such a member. Before `RECLAIM_AFTER_MS`, another host claims a dead host's block only if no other is free.
  */
 
 import type { ClaimsView } from '../../election/election-view.ts';

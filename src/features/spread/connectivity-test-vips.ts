@@ -1,4 +1,10 @@
-/** Chooses which of an owner's VIPs other hosts use as the source IP of connectivity tests. All hosts make the same choice. */
+/**
+ * Chooses which of an owner's VIPs other hosts use as the source IP of connectivity tests. All hosts make the same choice.
+ *
+ * No host can run a test with a standby before the standby has a VIP. So after a move, a host's result with the previous owner counts until
+ * it has run the new test, provided that the standby's own test with the previous owner also passed (`subnet-hosts.ts`). The network has
+ * then accepted another host's VIP from both switch ports.
+ */
 
 import { compareIps, type Ip } from '../../lib/ip.ts';
 import { testPortsEnd } from '../common/connectivity-test-ports.ts';

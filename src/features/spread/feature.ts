@@ -1,3 +1,19 @@
+/**
+ * ADR 16 has the design. `serving-hosts.ts` chooses the hosts that get new connections, and `search-roles.ts` those that a search for an
+ * unknown connection visits. The tables are in `nft/`, and the `ip` ones also exist as `ip6`:
+ *
+ *   table               on                                     purpose
+ *   netdev lbd          the owner                              distributes and counts connections
+ *   ip lbd-spread       each host                              searches for a connection's host
+ *   ip lbd-served       the owner                              counts the connections that it serves itself
+ *   ip lbd-datagrams    the owner and standbys of some VIPs    distributes fragmented datagrams after reassembly
+ *   ip lbd-servers      each host                              selects the server of an `[[address]]`
+ *   ip lbd-node-ports   hosts that are not nodes               sends local programs to NodePorts
+ *
+ * When a pod of a shared VIP moves, every host waits for the new node's kube-proxy before it sends the Service's ports there
+ * (`daemon/state/pod-moves.ts`). The allocator derives the Services' conditions from gossip, so it need not be in the VIP's subnet.
+ */
+
 import type { Feature, FeatureHost } from '../../daemon/controllers/feature.ts';
 import { probeTcpPort } from '../../sys/sockets/port-probe.ts';
 import { runTestConnection } from '../common/io/test-connection.ts';

@@ -1,3 +1,8 @@
+/**
+ * In a large subnet, a search visits only drained hosts and those that had a share in the last 24 hours. The shares are not saved, so lbd
+ * knows only those since its own start.
+ */
+
 import type { MemberName } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';

@@ -1,4 +1,10 @@
-/** Finds the nodes on which lbd is not running. Their kube-proxy serves VIPs too, so an owner that is not a node can forward to them. */
+/**
+ * Finds the nodes on which lbd is not running. Their kube-proxy serves VIPs too, so an owner that is not a node can forward to them.
+ *
+ * An owner that is a node does not use them, because they can neither test whether their replies reach clients, nor forward packets in a
+ * search. The owner itself checks that they answer, because its packets have to reach them. It gossips the result, so that the next owner
+ * begins with the same shares.
+ */
 
 import type { ElectionView } from '../../election/election-view.ts';
 import type { Peer } from '../../election/peers.ts';

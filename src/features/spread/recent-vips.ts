@@ -5,6 +5,9 @@
  *
  * The Services show only the active VIPs. So a host saves and gossips the former ones that it saw itself, and also searches for those
  * that others gossip. It neither saves nor repeats the latter, or hosts would keep each other's entries from expiring.
+ *
+ * A connection that is not on the owner can still be reset if a host missed the mode and the VIP is beyond the limit of the gossiped set,
+ * or if a packet arrives while only some hosts have changed from this search to that of previous owners.
  */
 
 import type { Peers } from '../../election/peers.ts';

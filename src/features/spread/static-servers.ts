@@ -1,4 +1,9 @@
-/** Chooses the server to which this host sends the connections of each active-active `[[address]]`. */
+/**
+ * Chooses the server to which this host sends the connections of each active-active `[[address]]`.
+ *
+ * Another host's server helps programs on this host, and clients while the owner does not know of the failure yet. If the owner's own
+ * server fails, the VIP still moves: only the checked port is forwarded, so the others would stay dead, such as RKE2's 9345 or DNS over UDP.
+ */
 
 import type { StaticAddressConfig } from '../../config/types.ts';
 import type { MemberName } from '../../election/types.ts';

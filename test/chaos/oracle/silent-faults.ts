@@ -1,4 +1,15 @@
-/** Beside a silent fault, no VIP that worked stays dead. The exceptions are those of docs/design/testing.md. */
+/**
+ * Beside a silent fault, no VIP that worked stays dead.
+ *
+ * These are the exceptions. None applies to a broken tunnel if lbd can choose a pod at each end.
+ *
+ *   fault               a VIP may stay dead if
+ *   any                 no other host is eligible
+ *   tunnel              its Service has a pod on the broken node, and lbd cannot avoid it (silent-pods.ts)
+ *   tunnel, not-ready   the broken host already served it, or joins its other hosts after an undrain
+ *   tunnel              a failover or a drain had to use the broken host, and lbd has no witness
+ *   not-ready           a failover or a drain had to use the broken host
+ */
 
 import type { Model } from '../plan/model.ts';
 import type { Step } from '../plan/steps.ts';

@@ -199,10 +199,11 @@ describe('what operators see of an active-active VIP', { skip: SKIP }, () => {
     assert.equal((await explain(owner, ip)).sharing, undefined);
   });
 
-  test('the documentation explains each chain, set and map of the active-active table', async () => {
+  test('the header of spread-table.ts explains each chain, set and map of the table', async () => {
     const { owner } = await serve('documented');
     const stdout = await listed(owner, 'table netdev lbd');
-    const page = readFileSync(new URL('../../../docs/design/mechanisms.md', import.meta.url), 'utf8');
+    const source = new URL('../../../src/features/spread/nft/spread-table.ts', import.meta.url);
+    const [header = ''] = readFileSync(source, 'utf8').split('*/');
     const names = [...stdout.matchAll(/^\t(?:chain|set|map) (\S+) \{$/gm)].map(([, name = '']) =>
       name
         .replace(/^to-.*/, 'to-10.0.0.12')
@@ -212,7 +213,7 @@ describe('what operators see of an active-active VIP', { skip: SKIP }, () => {
     );
     assert.ok(names.includes('hosts-0'), stdout);
     assert.deepEqual(
-      [...new Set(names)].filter((name) => !page.includes(`\`${name}\``)),
+      [...new Set(names)].filter((name) => !header.includes(`\`${name}\``)),
       [],
     );
   });

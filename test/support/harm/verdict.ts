@@ -1,7 +1,12 @@
+/**
+ * Compares what clients lost with the defaults and with the optional reactions off. Pure.
+ *
+ * To keep chance out, both runs use the same source ports, the port selects the pod, the router's ECMP hash has a fixed seed, and TCP
+ * retransmits every second. A stall from which a connection recovers, and single lost datagrams, do not count.
+ */
+
 import type { Case, Role } from './matrix.ts';
 import { TRADE_OFFS, type TradeOff } from './trade-offs.ts';
-
-/** Compares what clients lost with the defaults and with the optional reactions off. Pure. */
 
 /** Connections that a fault treats alike. Both runs of a case have the same classes, of the same size. */
 export type TrafficClass = {

@@ -2,10 +2,11 @@ import assert from 'node:assert/strict';
 import { existsSync, globSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { test } from 'node:test';
-import { ROOT } from './pages.ts';
+import { PAGES, ROOT } from './pages.ts';
 
 /** Not parts of the daemon that give each other work. */
 const BELOW_FEATURES: ReadonlySet<string> = new Set(['cli', 'daemon', 'lib', 'sys']);
+const FOR_CONTRIBUTORS = /^(?:CONTRIBUTING\.md$|docs\/(?:architecture\.md$|design\/|adr\/))/;
 const PAGE = readFileSync(join(ROOT, 'docs/architecture.md'), 'utf8');
 
 test('the architecture page has each folder of src in its table, and each feature in its diagram', () => {
@@ -31,14 +32,16 @@ test('the folders and files in the source layout of the architecture page exist'
   assert.deepEqual(missing, []);
 });
 
-test('the functions that the architecture page names for each rule are there', () => {
-  const rows = [...PAGE.matchAll(/^\|.*\| `(src\/[^`]+\.ts)` \| `([^`]+)` \|$/gm)];
-  assert.ok(rows.length >= 10);
-  for (const [, path = '', name = ''] of rows) {
-    const source = readFileSync(join(ROOT, path), 'utf8');
-    const isDefined = new RegExp(`^(export (async )?function\\*? |  |  get )${name}\\(`, 'm').test(source);
-    assert.ok(isDefined, `${path}: ${name}()`);
-  }
+test('the source files that the pages for contributors name exist', () => {
+  const files = globSync('{src,test,scripts,bench,native,packaging}/**/*.{ts,c,mjs,sh}', { cwd: ROOT });
+  const pages = PAGES.filter(({ path }) => FOR_CONTRIBUTORS.test(path));
+  assert.ok(pages.length > 5);
+  const missing = pages.flatMap(({ path, text }) =>
+    Array.from(text.matchAll(/`(\w[\w./-]*\.(?:ts|c|mjs|sh))`/g), ([, name]) => name)
+      .filter((name) => !files.some((file) => `/${file}`.endsWith(`/${name}`)))
+      .map((name) => `${path}: ${name}`),
+  );
+  assert.deepEqual(missing, []);
 });
 
 test('each of the five steps of a failover names files that exist', () => {

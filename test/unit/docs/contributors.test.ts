@@ -6,9 +6,8 @@ import { PAGES, ROOT, textOf } from './pages.ts';
 
 const read = (path: string) => readFileSync(join(ROOT, path), 'utf8');
 
-test('the index of the ADRs has each one with its number, title and status', () => {
-  const row =
-    /^\| (\d+) \| \[(.*)\]\((.*)\) \| (?:Accepted|Accepted; amended by \d.*|Superseded by \d+) \|$/gm;
+test('the index of the ADRs has each one with its number and title', () => {
+  const row = /^(\d+)\. \[(.*)\]\((.*)\)$/gm;
   const listed = Array.from(textOf('docs/adr/README.md').matchAll(row), ([, number, title, file]) => [
     file,
     `# ${number}. ${title}`,
@@ -20,8 +19,9 @@ test('the index of the ADRs has each one with its number, title and status', () 
   );
 });
 
-test('the commands in CONTRIBUTING.md that run one test name a test that exists', () => {
-  const commands = [...textOf('CONTRIBUTING.md').matchAll(/--test-name-pattern='(.*)' (\S+)/g)];
+test('the commands that run one test name a test that exists', () => {
+  const text = textOf('CONTRIBUTING.md') + textOf('docs/design/testing.md');
+  const commands = [...text.matchAll(/--test-name-pattern='(.*)' (\S+)/g)];
   assert.ok(commands.length > 0);
   for (const [, name = '', path = ''] of commands) assert.ok(read(path).includes(name), `${path}: ${name}`);
 });

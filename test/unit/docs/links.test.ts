@@ -29,10 +29,8 @@ function linksOf(path: string, text: string): readonly { file: string; anchor: s
 
 /** A sentence that marks its links as optional reading. */
 const BACKGROUND = /For\s+background\b.*?\.\s/gs;
-/** These are for contributors. */
-const MAY_CITE_INTERNALS = ['docs/architecture.md'];
-/** Any page may link to the index. */
-const OPEN_INTERNALS = ['docs/README.md'];
+/** The indexes list every page, and the map of the code is for contributors. */
+const MAY_CITE_DESIGN = ['docs/README.md', 'docs/architecture.md'];
 
 describe('the documentation', () => {
   test('has only links that lead to a file and a heading', () => {
@@ -72,9 +70,9 @@ describe('the documentation', () => {
     );
   });
 
-  test('sends operators to the internals only for background', () => {
+  test('sends operators to a design page only for background', () => {
     const manual = PAGES.filter(
-      ({ path }) => /^docs\/(?:reference\/)?[^/]+$/.test(path) && !MAY_CITE_INTERNALS.includes(path),
+      ({ path }) => /^docs\/(?:reference\/)?[^/]+$/.test(path) && !MAY_CITE_DESIGN.includes(path),
     );
     const needed = manual
       .flatMap(({ path, text }) =>
@@ -83,7 +81,7 @@ describe('the documentation', () => {
           text.replaceAll(BACKGROUND, (sentence) => sentence.replaceAll('](', '  ')),
         ),
       )
-      .filter(({ file }) => file.startsWith('docs/internals/') && !OPEN_INTERNALS.includes(file));
+      .filter(({ file }) => file.startsWith('docs/design/'));
     assert.deepEqual(
       needed.map(({ where }) => where),
       [],

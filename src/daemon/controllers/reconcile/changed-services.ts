@@ -1,3 +1,8 @@
+/**
+ * Conditions also depend on state that no list shows, such as whether an owner answers ARP. So after any change but one of endpoints, the
+ * allocator compares all of them, at an interval that grows with the number of Services.
+ */
+
 import type { Claim, WantedVip } from '../../../election/types.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { EndpointSlice, Service, ServiceKey } from '../../../kube/types.ts';

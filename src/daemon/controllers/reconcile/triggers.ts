@@ -1,4 +1,21 @@
-/** Decides for each kind of change whether it needs a reconciliation now, later or not at all. `scheduler.ts` does the timing. */
+/**
+ * Decides for each kind of change whether it needs a reconciliation now, later or not at all. `scheduler.ts` does the timing.
+ *
+ * A rule about which changes matter can be wrong, so most such rules have a periodic check behind them:
+ *
+ *   rule                                           code                               what corrects a miss
+ *   which topics wake a check                      callers of `pollWhilePending()`    the check runs anyway
+ *   when this host gossips its metadata            callers of `onOwnMetaChange()`     `Gossip.recheck()`
+ *   whose conditions to compare                    changed-services.ts                a comparison of all Services
+ *   which netlink notifications change the cache   iface/host/observed.ts             a comparison with a full dump
+ *   when to rebuild the status ConfigMap           run/cluster-status/subsystem.ts    rebuilds at growing intervals
+ *   which Services an allocation may skip          `doubtedIps` in allocate.ts        one allocation that skips none
+ *
+ * This file, each `kernelChanged()` and each `feature.ts` have none: only the next reconciliation corrects a miss, whatever its cause.
+ * Reconciliations are not periodic, because each wakes every controller. So a new input of the plan needs a trigger, or a place in the
+ * fingerprint that `VipModes` polls. `lbctl status` should compute what it shows when it is asked, especially from pods' links, which have no
+ * topic.
+ */
 import type { ClusterChange, ServiceChange } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { type Instant, NEVER } from '../../../lib/time.ts';

@@ -5,6 +5,9 @@
  *   untried ──test passes──► works ──3 failures in a row──► blocked ──test passes──► works
  *
  * With two hosts, or with IPVS, the gateway or a reference plays the client. A failure then proves nothing, so the path keeps its state.
+ *
+ * IPVS needs that because every node treats the VIP as its own address, and drops packets that come from it. Each host has its own source
+ * ports for the tests, so the owner can tell which host a reply belongs to.
  */
 
 import type { MemberName } from '../../../election/types.ts';

@@ -14,6 +14,8 @@
  *
  * The comments show each IPv4 rule in nft's syntax, without `counter` and `device iif`. BUCKET stands for the client's hash
  * (`bucket-chains.ts`), and N for the order's index. `search-table.nft` has nft's own listing.
+ *
+ * A packet that does not match its conntrack entry is forwarded too, because the client may have reused the source port.
  */
 
 import type { IfIndex } from '../../../iface/types.ts';
