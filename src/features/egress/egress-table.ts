@@ -5,7 +5,8 @@
  *            a return path. The CNI's masquerading runs later and finds the connection already translated
  *   ├─ via-BLOCK    all pods pick from one list of blocks. Here, `detours-BLOCK` diverts some pods to another block
  *   └─ from-BLOCK   the SNAT
- *   back     on every host: forwards replies to the host that owns their port's block. After reassembly, before conntrack
+ *   back     on every host: forwards replies to the host that owns their port's block. After reassembly, and before conntrack,
+ *            which does not know these connections
  *   stray    on the pod's node: drops replies to closed connections, which two hosts would otherwise forward to each other
  *
  * Updates change only elements, unless this host's blocks change. NAT is decided on a connection's first packet, so no gap is allowed.
