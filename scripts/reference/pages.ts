@@ -5,6 +5,7 @@ import { metricsPage } from './metrics.ts';
 import { placementPage } from './placement.ts';
 import { problemsPage } from './problems.ts';
 import { reasonsPage } from './reasons.ts';
+import { statusConfigMapPage } from './status-config-map.ts';
 
 const NOTICE = '<!-- Generated from the source by "make docs". Do not edit. -->\n\n';
 
@@ -16,6 +17,7 @@ const GENERATORS = {
   placement: placementPage,
   problems: problemsPage,
   reasons: reasonsPage,
+  'status-config-map': statusConfigMapPage,
 };
 
 /** The text of each generated page, by its path from the root of the tree. */

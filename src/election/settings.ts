@@ -1,4 +1,24 @@
-/** The election's timers. docs/high-availability.md explains the trade-offs. */
+/**
+ * The election's timers. docs/high-availability.md explains the trade-offs.
+ *
+ * Random loss is negligible. If each packet is lost with probability p, a ping or its reply is lost with a = 1 − (1−p)². Per heartbeat:
+ *
+ *   false detection = p^m · a^(2s) · (a^2 · b^k)^i      b = 1 − (1−p)^4
+ *                     m: missed_heartbeats; s, i: slots of inquiry_every in a heartbeat and in the inquiry; k: members asked (indirect)
+ *                     lan, p = 5 %: 8e-25, without indirect pings      p = 30 %: 4e-8
+ *   false isolation = p^(2n) · a^((3+2n)s)              n: neighbours that exchange heartbeats with the host; no reference answers
+ *                     lan, p = 5 %, one neighbour: 1e-28               p = 30 %: 4e-9
+ *
+ * SWIM scales like this with n members, of which c confirm a suspicion (at most 3 count):
+ *
+ *   probe          = probe_timeout directly, as long again indirectly, then TCP until the end of probe_interval
+ *   declared dead  = 2 × probe_interval + suspicion on average, for a host that no neighbour watches
+ *   suspicion      = suspicion_max − (suspicion_max − suspicion_min) · log(c+1) / log(4), times log10(n+1), at least 1
+ *   dissemination  = gossip_interval × ln(n) / gossip_fanout until all hosts have an update; lan, 1,000 hosts: about 0.2 s
+ *   retransmits    = retransmit_mult × log10(n+2), rounded up, at least 2 × retransmit_mult, per update
+ *   push/pull      = push_pull × (1 + log2(n/32), rounded up), at least push_pull; randomised by 0.75 to 1.25
+ *   partition heal = detected within 1.25 × dead_retry: each host retries four dead hosts every 0.75 to 1.25 × dead_retry
+ */
 export type ElectionSettings = {
   /** Interval between heartbeats to a neighbour. */
   readonly heartbeatMs: number;

@@ -4,6 +4,7 @@ import { Cluster } from '../../support/cluster.ts';
 import { commandsUnder, QUERIES, typed } from '../../support/kubectl-page.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { lbdCommand } from '../../support/lab/lab-lbd.ts';
+import { manualCommands } from '../../support/quick-start.ts';
 import { NO_ROUTING, RoutingDaemon, routerConfig } from '../../support/routing.ts';
 import { SKIP } from '../../support/scenario.ts';
 import { ROUTED_RANGE, vipFrom } from '../../support/selector-lab.ts';
@@ -22,7 +23,7 @@ function query(question: string): string {
   return lines[index + 1] ?? '';
 }
 
-describe('the commands of docs/maintenance.md', { skip: SKIP || NO_ROUTING }, () => {
+describe("the manual's commands for kubectl", { skip: SKIP || NO_ROUTING }, () => {
   let cluster: Cluster;
   let bgp: string;
 
@@ -61,7 +62,10 @@ describe('the commands of docs/maintenance.md', { skip: SKIP || NO_ROUTING }, ()
 
   test('show why a Service is pending', async () => {
     await cluster.lab.api.createService({ name: 'web', annotations: { 'lbd.io/pool': 'typo' } });
-    const [[conditions = '', description = ''] = []] = commandsUnder('Find out why a Service is pending');
+    const [[conditions = '', description = ''] = []] = manualCommands(
+      'troubleshooting.md',
+      'EXTERNAL-IP stays pending',
+    );
     await prints([conditions], /"reason":"UnknownPool"/);
     await prints([description], /Warning +AllocationFailed .*"typo"/);
     await cluster.lab.api.deleteService('web');
@@ -78,7 +82,7 @@ describe('the commands of docs/maintenance.md', { skip: SKIP || NO_ROUTING }, ()
       new RegExp(`^{"ip":"${ip}".*"owner":"${owner.name}","standby":"(${standby})"}\n$`),
     );
     await prints(
-      commandsUnder('Read the summary').flat(),
+      manualCommands('reference/status-config-map.md', 'Read the summary').flat(),
       new RegExp(`^${ip} +default/web .*${owner.name}`, 'm'),
     );
     await prints(
@@ -99,7 +103,7 @@ describe('the commands of docs/maintenance.md', { skip: SKIP || NO_ROUTING }, ()
   });
 
   test('show that a labelled node has no VIPs left', async () => {
-    const [label = [], unlabel = []] = commandsUnder('Drain a node');
+    const [label = [], unlabel = []] = commandsUnder('Drain with the label');
     const check = QUERIES.at(-1) ?? [];
     const { ip, owner } = await cluster.serve({ name: 'moving' });
     await prints(check, new RegExp(`"vips":\\[.*"${ip}".*"routes":1`), owner);

@@ -11,7 +11,7 @@ import { waitFor } from '../../support/wait.ts';
 
 const STATIC = '10.77.0.240';
 const TOML = `[[pool]]\nname = "routed"\naddresses = ["${ROUTED_RANGE}"]\nauto_assign = false\n[[address]]\nname = "fixed"\nv4 = "${STATIC}"\n`;
-const [LABEL = [], UNLABEL = []] = commandsUnder('Drain a node');
+const [LABEL = [], UNLABEL = []] = commandsUnder('Drain with the label');
 
 /** Three nodes and a router, with a layer 2, an active-active and a routed VIP. */
 async function start(context: TestContext) {

@@ -76,7 +76,7 @@ export const TRADE_OFFS: readonly TradeOff[] = [
   {
     // Without forwarding, the pod resets these connections if they send anything between the hand-over and the shutdown.
     name: 'Cilium sends a forwarded connection to a dead pod',
-    manual: 'docs/high-availability.md#trade-offs',
+    manual: 'docs/connections.md#with-cilium',
     covers: ({ harm, role, traffic, pod }, { topology, fault }) =>
       topology === 'cilium' &&
       fault === 'reboot' &&

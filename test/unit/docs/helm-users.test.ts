@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { helmSteps } from '../../support/quick-start.ts';
+import { helmSteps, manualCommands } from '../../support/quick-start.ts';
 import { blocksOf, sectionOf, textOf, USER_PAGES } from './pages.ts';
 
 /** These have separate sections for Helm, or are about one way to run lbd. */
@@ -36,12 +36,16 @@ test('helm.md#configure also says how to apply a change, so other pages need onl
   assert.ok(blocksOf(section).some(({ text }) => text.startsWith('helm upgrade ')));
 });
 
-test('troubleshooting begins with commands of docs/maintenance.md', () => {
+test('troubleshooting begins with kubectl commands that a lab runs', () => {
   const [first] = blocksOf(textOf('docs/troubleshooting.md'));
   assert.ok(first);
+  const tested = [
+    ...manualCommands('reference/status-config-map.md', 'Read the summary'),
+    ...manualCommands('troubleshooting.md', 'EXTERNAL-IP stays pending'),
+  ].flat();
   for (const command of first.text.trim().split('\n')) {
     assert.match(command, /^kubectl /);
-    assert.ok(textOf('docs/maintenance.md').includes(`\n${command}\n`), command);
+    assert.ok(tested.includes(command), command);
   }
 });
 

@@ -1,4 +1,7 @@
-/** The entry `status.json` of the status ConfigMap. Its fields and values are a public API: never rename them. */
+/**
+ * The entry `status.json` of the status ConfigMap. Its fields and values are a public API: never rename them.
+ * `make docs` copies the fields and their comments into docs/reference/status-config-map.md, so write these for operators.
+ */
 
 import type { Compat } from '../../../lib/compat.ts';
 import type { Family, Ip } from '../../../lib/ip.ts';
@@ -11,25 +14,26 @@ export const TEXT_ENTRY = 'status';
 export const JSON_ENTRY = 'status.json';
 
 export type ClusterStatus = ClusterState & {
+  /** Increases when a field is removed or changes its meaning. */
   readonly version: typeof CLUSTER_STATUS_VERSION;
   /** When the allocator wrote this document, by its own clock (RFC 3339). */
   readonly updatedAt: string;
-  /** If this time has passed, no host updates the document any more. */
+  /** When the document becomes stale. */
   readonly staleAt: string;
 };
 
 /** The cluster as the allocator sees it. It has no ages or counters, so two states are equal unless something happened. */
 export type ClusterState = {
-  /** The host that holds the Lease and wrote this document. */
+  /** The host that wrote the document. Everything in it is that host's view. */
   readonly allocator: string;
-  /** The allocator's settings that select Services and their annotations. */
+  /** The allocator's `loadBalancerClass` and `compat`. */
   readonly kubernetes: { readonly loadBalancerClass?: string; readonly compat: Compat };
-  /** Set while lbd runs beside the load balancer that it replaces. */
+  /** Present while lbd runs beside the load balancer that it replaces: `from`, `hosts`, `isReady` and what is `missing`. */
   readonly migration?: MigrationStatus;
   /** The problems of Services, VIPs and pools. Those of a host are in its entry of `hosts`. */
   readonly problems: readonly ClusterProblem[];
   readonly hosts: readonly ClusterHost[];
-  /** The Nodes that have no gossip member, or one that has left. Nodes of which lbd cannot tell are in `hosts`, with the state `unknown`. */
+  /** The Nodes that have no gossip member, or one that has `left`. */
   readonly nodesWithoutLbd: readonly string[];
   readonly rejectedConfigs: readonly RejectedConfig[];
   readonly pools: readonly ClusterPool[];
@@ -37,7 +41,7 @@ export type ClusterState = {
   /** The Services that have no VIP. */
   readonly pending: readonly PendingService[];
   readonly vips: readonly ClusterVip[];
-  /** Absent from a complete document. */
+  /** In a truncated document, the number of missing entries for each list. `hostProblems` counts those of all hosts. */
   readonly omitted?: OmittedCounts;
 };
 
@@ -59,35 +63,43 @@ export type ClusterHost = {
   readonly name: string;
   /** The name of the host's Node. Absent if the cluster has no such Node. */
   readonly node?: string;
-  /** `unknown`: lbd may run there, but the allocator has no gossip, has just started, is isolated, or has another key. */
+  /** As in `lbctl members`. It is `unknown` if the allocator has no gossip, has just started, is isolated, or has another key. */
   readonly state: MemberStatus['state'] | 'unknown';
   readonly drained?: true;
-  /** `NotReady` and `cordoned`, as far as they apply to the host's Node. Absent if neither does. */
+  /** A list with `NotReady`, `cordoned` or both, if they apply to the Node. */
   readonly nodeStates?: readonly string[];
   readonly version?: string;
   /** The digest of the settings that all hosts must share. */
   readonly configDigest?: string;
   /** The revision of the configuration's ConfigMap that the host uses, if any. */
   readonly configMapRevision?: string;
-  /** Why the host runs but fails clients, as in `lbctl members`. Absent if it does not. */
+  /** Why the host runs but fails clients, as in `lbctl members`. */
   readonly faults?: readonly string[];
-  /** The worst severity of `problems`, and at least `warning` with `faults`. `unknown`: the host sends no report, as when it is down. */
+  /** `ok`, `warning` or `error`. It is `unknown` if the host sends no report, because it is down or cannot reach the allocator. */
   readonly health: 'ok' | Problem['severity'] | 'unknown';
   readonly problems: readonly ClusterProblem[];
 };
 
-export type ClusterProblem = Pick<Problem, 'severity' | 'code' | 'text' | 'remedy' | 'omitted'> & {
-  /** The host that the problem is about, if it names one. */
+export type ClusterProblem = {
+  /** `error` or `warning`. */
+  readonly severity: Problem['severity'];
+  readonly code?: string;
+  readonly text: string;
+  readonly remedy?: string;
+  /** In the last entry of a long list, the number of further problems. */
+  readonly omitted?: number;
+  /** Has the `host` that the problem is about. */
   readonly subjects?: { readonly host: string };
-  /** Equal for the problems of one list that differ only in their VIP, Service or pool. Absent if there is no other such problem. */
+  /** Equal for the problems of one list that differ only in their VIP, Service or pool. */
   readonly group?: number;
 };
 
 /** A configuration that `hosts` did not apply. They keep running with their previous one. */
 export type RejectedConfig = {
   readonly hosts: readonly string[];
+  /** `config-map` or `files`. */
   readonly source: 'config-map' | 'files';
-  /** The rejected revision of the configuration's ConfigMap. Absent for files, and if the ConfigMap has no `lbd.toml`. */
+  /** The rejected revision of the configuration's ConfigMap. */
   readonly configMapRevision?: string;
   readonly errors: readonly string[];
 };
@@ -95,7 +107,7 @@ export type RejectedConfig = {
 export type ClusterPool = {
   readonly name: string;
   readonly addresses: readonly string[];
-  /** `size` and `free` are decimal strings, because an IPv6 pool's size exceeds the exact range of a float. */
+  /** Each has `family`, `size`, `used` and `free`. `size` and `free` are strings, because IPv6 pools are huge. */
   readonly families: readonly {
     readonly family: Family;
     readonly size: string;
@@ -109,7 +121,7 @@ export type ClusterBgpSession = {
   readonly peer: string;
   readonly address?: Ip;
   readonly asn?: number;
-  /** `down` includes all attempts to connect. */
+  /** `established` or `down`. */
   readonly state: 'established' | 'down';
   /** The number of routes advertised to the peer. */
   readonly routes: number;
@@ -120,25 +132,25 @@ export type ClusterBgpSession = {
 };
 
 export type PendingService = {
-  /** As `namespace/name`. */
   readonly service: string;
+  /** `pending` or `refused`. */
   readonly state: 'pending' | 'refused';
   readonly reason?: string;
 };
 
 export type ClusterVip = {
   readonly ip: Ip;
-  /** The Services that use the VIP, as `namespace/name`. */
+  /** Up to five Services that use the VIP, as `namespace/name`. `moreServices` counts the rest. */
   readonly services: readonly string[];
-  /** How many more Services share the VIP than `services` lists. */
   readonly moreServices?: number;
+  /** `layer2`, `routed` or `unknown`. */
   readonly mode: 'layer2' | 'routed' | 'unknown';
   /** The state as in `lbctl status`, such as `announced`. */
   readonly state: string;
-  /** The host that answers for a layer 2 VIP, and the one that would take it over. Absent if there is none, or lbd does not know. */
+  /** The host that answers for a layer 2 VIP. A dead owner stays listed while no host can take over. */
   readonly owner?: string;
   readonly standby?: string;
-  /** The first hosts that serve a routed VIP, and how many more do. Absent if the allocator does not know them, or has no room for them. */
+  /** Up to five hosts that serve a routed VIP, if there is room. `moreHosts` counts the rest. */
   readonly hosts?: readonly string[];
   readonly moreHosts?: number;
   readonly reason?: string;
