@@ -131,8 +131,7 @@ lbd_status '(.hosts[] | select(.node == "node1")) as $host | {health: $host.heal
 \`\`\`
 
 **The health query misses some hosts, so also check \`nodesWithoutLbd\`.** That list includes hosts on which lbd was stopped, hosts that have
-been dead for over a day, and hosts whose gossip port is closed. Without \`[gossip]\`, only the
-allocator reports its health.
+been dead for over a day, and hosts whose gossip port is closed. Without \`[gossip]\`, only the allocator reports its health.
 
 ## Updates
 
@@ -140,9 +139,7 @@ The allocator writes within a few seconds of a change, and otherwise once a minu
 the largest document. Each write replaces manual edits. A problem that begins without any event, such as an expiring certificate,
 can take a minute to appear, or five with 10,000 Services.
 
-The document is stale if \`staleAt\` has passed. Then no host is the allocator, or its writes fail.
-A failed write affects nothing
-else, and the allocator logs the cause.
+The document is stale if \`staleAt\` has passed. Then no host is the allocator, or its writes fail. The allocator logs the cause.
 
 ## Limits
 
