@@ -91,7 +91,7 @@ Later releases may add fields and values. A field that does not apply, or whose 
 const USAGE = `## On a workstation
 
 With \`--json\`, each command of \`kubectl lbd\` prints its fields of the document, and a \`view\` whose \`ageMs\` and \`isStale\` use the API
-server's clock. If the Lease is not in \`kube-system\`, add \`--lease-namespace\`.
+server's clock. If the Lease is not in \`kube-system\`, add \`--lease-namespace\`. \`make bench ONLY=workstation\` times \`status\`.
 
 The plugin needs \`get\` on \`lbd-status\`, and \`explain\` also on the Service. \`check --services\` needs \`list\` on Services and Nodes, and on
 Namespaces if a pool selects them.
