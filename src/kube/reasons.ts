@@ -29,7 +29,7 @@ export const REFUSAL_REASONS = {
   AnnotationMisspelt:
     "An annotation's name looks like a typo, its value is invalid, or it was set as a label. The message says what lbd expects.",
   AnnotationIgnored:
-    'An annotation is unknown, unsupported or invalid, a preference matches no node, or a request that [applies only to the first allocation](../pools.md#annotations-of-other-load-balancers) names another VIP or pool. The Service still gets its VIP.',
+    'An annotation is unknown, unsupported or invalid, a preference matches no node, or a request that [applies only to the first allocation](../services.md#annotations-of-other-load-balancers) names another VIP or pool. The Service still gets its VIP.',
 } as const;
 
 /** The meaning of each reason, by the condition's type and status. */
@@ -88,7 +88,7 @@ export const EVENT_REASONS = {
         'lbd [refused a request](#refused-requests), waits for DHCP or external IPAM, or cannot write the status.',
       AnnotationIgnored: REFUSAL_REASONS.AnnotationIgnored,
       LeftAlone:
-        'lbd [ignores the Service](../pools.md#services-that-lbd-ignores), because another controller wrote its status, or it is being deleted and has no VIP.',
+        'lbd [ignores the Service](../services.md#services-that-lbd-ignores), because another controller wrote its status, or it is being deleted and has no VIP.',
       StatusOverwritten:
         'Another controller [overwrote the status](problems.md#status-overwritten), and lbd restored it.',
       DeletionBlocked:
