@@ -128,10 +128,12 @@ export function egressProblems(egress: {
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
   readonly portShortages: readonly PortShortage[];
   readonly cannotVerifyPods: boolean;
+  readonly blockedOwners: readonly string[];
 }): readonly Problem[] {
-  const { refused, portShortages, cannotVerifyPods } = egress;
+  const { refused, portShortages, cannotVerifyPods, blockedOwners } = egress;
   return [
     ...(cannotVerifyPods ? [problem('egress-unverified', {})] : []),
+    ...problemList(blockedOwners, (host) => problem('egress-blocked', { host })),
     ...problemList([...refused], ([service, refusal]) =>
       problem('egress', { variant: 'refused', service, reason: egressReason(refusal) }),
     ),

@@ -116,7 +116,7 @@ describe('egress IPs with a released host, long timeouts and many connections', 
     await cluster.joined();
     const { ip } = await lab.serve('guarded');
     await lab.untilSeenAs(ip, cluster.others(guarded));
-    await loggedProblem(cluster.lbd(guarded), 'egress', { detail: /do not arrive/ });
+    await loggedProblem(cluster.lbd(guarded), 'egress-blocked');
     assert.equal((await lab.seen(guarded))?.ip, guarded.ip);
     await lab.untilExplained(
       guarded,

@@ -106,8 +106,8 @@ function currentRanges(source: Records['source']): Records['source'] {
   return { ...source, spans: spans.filter((span) => entries.includes(sourceText({ spans: [span] }))) };
 }
 
-test('a message within the limit reads back as it was written, whatever the key and the remark say', () => {
-  fc.assert(
+test('a message within the limit reads back as it was written, whatever the key and the remark say', async () => {
+  await fc.assert(
     fc.property(anyRecords, (records) => {
       const message = messageOf(records);
       fc.pre(message.length < MAX_MESSAGE_LENGTH);
@@ -117,9 +117,9 @@ test('a message within the limit reads back as it was written, whatever the key 
   );
 });
 
-test('a message that is cut at the limit loses records, and invents none', () => {
+test('a message that is cut at the limit loses records, and invents none', async () => {
   let cutCount = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(anyRecords, (records) => {
       const message = messageOf(records);
       const allocated = conditionWith(message);

@@ -18,7 +18,7 @@ test('the released version stores the same message in lbd.io/Allocated', { skip:
   );
   for (const { name, records, message } of releasedForms())
     assert.equal(messageOf(records, released), message, name);
-  fc.assert(
+  await fc.assert(
     // The API server stores half a surrogate pair as U+FFFD.
     fc.property(anyRecords, (records) =>
       assert.equal(messageOf(records), messageOf(records, released).toWellFormed()),

@@ -304,6 +304,11 @@ export class Egress implements Controller {
     if (this.#config.egress !== undefined || this.#needsCleanup) this.#tables.schedule();
   }
 
+  /** The owners of egress IPs through which this host's test connections get no reply. */
+  get blockedOwners(): readonly MemberName[] {
+    return this.#connectivityTests.blockedOwners;
+  }
+
   problems(): readonly Problem[] {
     return this.#tables.problems();
   }

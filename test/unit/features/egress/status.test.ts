@@ -181,7 +181,7 @@ test('a Service that does not request egress has no Egress condition', () => {
 test('lbctl status names Services whose pods do not use the egress IP, and ports that are almost used up', () => {
   const refused = new Map([[WEB.key, { why: 'host-network' } as const]]);
   const portShortages = [{ service: WEB.key, peak: 800, server: '198.51.100.2', portLimit: 1_024 }];
-  const problems = egressProblems({ refused, portShortages, cannotVerifyPods: false });
+  const problems = egressProblems({ refused, portShortages, cannotVerifyPods: false, blockedOwners: [] });
   assert.match(
     problems[0]?.text ?? '',
     /^pods of default\/web on this host do not use the egress IP: a pod uses/,
@@ -193,5 +193,18 @@ test('lbctl status names Services whose pods do not use the egress IP, and ports
   assert.deepEqual(
     problems.map(({ remedy }) => remedy),
     ['lbctl explain default/web', 'lbctl explain default/web'],
+  );
+});
+
+test('an owner through which no reply arrives is a problem', () => {
+  const problems = egressProblems({
+    refused: new Map(),
+    portShortages: [],
+    cannotVerifyPods: false,
+    blockedOwners: ['h2'],
+  });
+  assert.deepEqual(
+    problems.map(({ code, subjects }) => [code, subjects]),
+    [['egress-blocked', { host: 'h2' }]],
   );
 });
