@@ -1,4 +1,11 @@
-/** Chooses new VIPs for one Service: the requested or reserved address, else a former VIP, a shared VIP or the next free address. */
+/**
+ * Chooses new VIPs for one Service: the requested or reserved address, else a former VIP, a shared VIP or the next free address.
+ *
+ * For a new PreferDualStack Service, pools with both families go first, unless it has `lbd.io/pool` or may use the "host" pool.
+ * To avoid a recently released address, lbd tries the other entries of a balanced pool, and then later pools. It never leaves a
+ * restricted pool for an unrestricted one, reorders `lbd.io/pool`, or switches to a pool with `multi`, DHCP, "host", another external
+ * IPAM or fewer families.
+ */
 
 import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { FAMILY_NAMES, type Family, type Ip } from '../lib/ip.ts';

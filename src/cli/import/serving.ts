@@ -6,6 +6,10 @@
  * A pool is also disabled if it has an unknown field, or if it is only for BGP but in the /24 or /64 of a Node, where lbd would answer
  * ARP and NDP for it. If only some Services were announced, `service_selector` admits only those, and the pool is disabled unless the
  * input shows that no other Service has a VIP from it.
+ *
+ * The pool's selectors come from MetalLB's L2Advertisements, from CiliumL2AnnouncementPolicies, whose Service selector can also yield
+ * `namespaces`, or from PureLB's LBNodeAgents. If advertisements differ in their Services and also in nodes or interfaces, the pool
+ * gets a subset that they allow together, and a note lists those that are only partly covered.
  */
 
 import { MAX_INTERFACES } from '../../config/schema/schema-text.ts';

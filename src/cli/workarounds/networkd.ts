@@ -1,4 +1,10 @@
-/** systemd-networkd removes VIPs when it restarts, and for a moment also the host's own address. */
+/**
+ * systemd-networkd removes VIPs when it restarts, and for a moment also the host's own address.
+ *
+ * It takes any address with a lifetime for a DHCP address, so `KeepConfiguration=dhcp` would keep the VIPs. But systemd 252 then still
+ * removes the host's static address at a restart, so the drop-in has `yes`. With systemd 252, unlike 257, no value keeps that address through
+ * `networkctl reconfigure`, or a reload with a changed file. test/vm/network-managers.test.ts tries each manager's commands.
+ */
 
 import { join } from 'node:path';
 import { KEEP_CONFIGURATION, keepDropInOf } from '../check/managers/describe-managers.ts';
