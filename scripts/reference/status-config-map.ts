@@ -90,11 +90,19 @@ Later releases may add fields and values. A field that does not apply, or whose 
 
 const USAGE = `## On a workstation
 
-With \`--json\`, each command of \`kubectl lbd\` prints its fields of the document, and a \`view\` whose \`ageMs\` and \`isStale\` use the API
-server's clock. If the Lease is not in \`kube-system\`, add \`--lease-namespace\`. \`make bench ONLY=workstation\` times \`status\`.
+With \`--json\`, each command of \`kubectl lbd\` prints \`version\`, \`omitted\`, the fields in this table, and \`view\`. That has \`context\`,
+\`allocator\`, \`updatedAt\`, \`staleAt\`, \`isTruncated\`, the \`namespace\` if one is selected, and \`ageMs\` and \`isStale\` by the API server's clock.
+If the Lease is not in \`kube-system\`, add \`--lease-namespace\`. \`make bench ONLY=workstation\` times \`status\`.
 
-The plugin needs \`get\` on \`lbd-status\`, and \`explain\` also on the Service. \`check --services\` needs \`list\` on Services and Nodes, and on
-Namespaces if a pool selects them.
+| Command | Fields | Permissions besides \`get\` on \`lbd-status\` |
+|---|---|---|
+| \`status\` | All | |
+| \`members\` | \`hosts\`, \`nodesWithoutLbd\` | |
+| \`addresses\` | \`vips\` | |
+| \`pools\` | \`pools\`. With a name, also its \`vips\` | |
+| \`bgp\` | \`bgpSessions\` | |
+| \`explain\` | \`vips\`, \`pending\`, and \`services\` with \`name\`, \`addresses\` and \`conditions\` | \`get\` on the Service |
+| \`check --services\` | No JSON | \`list\` on Services and Nodes, and on Namespaces if a pool selects them |
 
 ## Query the status
 

@@ -17,7 +17,10 @@ type SilentVipEntry = {
   isHostsFault: boolean;
 };
 
-/** Remembers the VIPs that moved away because this host did not answer ARP or NDP for them, so that they do not move back. */
+/**
+ * Remembers the VIPs that moved away because this host did not answer ARP or NDP for them, so that they do not move back. `lbctl rebalance`,
+ * `lbctl undrain` or a restart on this host clears the history.
+ */
 export class SilenceHistory {
   readonly #hostName: MemberName;
   readonly #ownership: Ownership;

@@ -13,9 +13,9 @@
  * A waiting host has accepted the whole revision (safety rule 8), and only its speaker still uses the old entry. It does not confirm a
  * revision that endangers a routed control plane VIP meanwhile, so it can still roll back.
  *
- * With `bgpWaits`, a host offers to go first. The lowest name does, but a host with `isOnlyRoute` goes last. It gossips `bgpTrials`, and
- * after a success `bgpProofs`, which hosts with the same settings and selectors follow. A host that is dead, has refused the revision or has
- * no session makes no offer, and so blocks nothing. Entries that share a router but differ otherwise are tried one after another.
+ * With `bgpWaits`, a host offers to go first. The lowest name wins, but a host with `isOnlyRoute` goes last. The first host gossips
+ * `bgpTrials`, and after a success `bgpProofs`. Hosts with the same settings and selectors then follow. A host that is dead, has refused the
+ * revision or has no session makes no offer, and so blocks nothing. Entries that share a router but differ otherwise are tried in turn.
  *
  *   fault                               result
  *   the first host refuses a new edit   another host tries it

@@ -1,8 +1,3 @@
-/**
- * Checks the imported tables with lbd's own parser. A table that the parser rejects is omitted. If that is a BGP rule, all routes are
- * withheld.
- */
-
 import { parseConfig } from '../../config/parse.ts';
 import type { ConfigProblem } from '../../config/types.ts';
 import type { Prefix } from '../../lib/ip.ts';
@@ -22,7 +17,10 @@ const HOST_NAME = 'lbctl-import';
 /** Stands in for the pools of another file, without which the parser does not finish its checks. */
 const OTHER_POOL = '[[pool]]\naddresses = ["192.0.2.1"]\n';
 
-/** Validates the imported configuration with lbd's parser. Warns about each TOML table that it rejects, and drops or restricts it. */
+/**
+ * Validates the imported configuration with lbd's parser. Warns about each TOML table that it rejects, and drops or restricts it. If that
+ * is a BGP rule, all routes are withheld.
+ */
 export function validateTables(
   tables: Tables,
   nodeSubnets: readonly Prefix[],

@@ -3,9 +3,9 @@
  * advertisements that match a route, and drops unmatched routes. lbd applies the first matching rule, and advertises unmatched
  * routes. So each overlap of advertisements gets its own, earlier rule. A final rule suppresses all other routes.
  *
- * Where lbd's limits bind, routes are rather withheld than sent without a community:
- * - An advertisement that no longer fits is omitted (seven fully overlapping ones need 128 rules). If it has communities, its routes
- *   are withheld, or its whole pools if the reserved rules do not suffice.
+ * At lbd's limits, the import withholds a route rather than send it without a community:
+ * - An advertisement that no longer fits is omitted (n fully overlapping ones need 2^n rules). If it has communities, its routes
+ *   are withheld. If the reserved rules do not suffice for that, so are all routes of its pools.
  * - A route with too many communities is withheld.
  */
 

@@ -1,8 +1,3 @@
-/**
- * Before 1.16, Cilium did not allocate the first and last address of a block. So both go into `exclude`, unless the pool is a
- * `cilium.io/v2` resource. A Service that already has one keeps it.
- */
-
 import { parseRange } from '../../lib/ip.ts';
 import { networkAndBroadcastOf, validRangesOf } from './addresses.ts';
 import { ciliumRouters } from './cilium-bgp.ts';

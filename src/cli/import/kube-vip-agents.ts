@@ -1,10 +1,4 @@
-/**
- * Reads the mode and the interface from the DaemonSets and static pods of kube-vip. Its allocator's ConfigMap has neither.
- *
- * Pools are layer 2 unless the pod uses another mode than ARP, or `lo` without `vip_arp`. With ARP and a routed mode, ARP wins unless
- * the interface is `lo`. The interface is the first of the ConfigMap's `interface-NAMESPACE` and `interface-global`, and the pod's
- * `vip_servicesinterface` and `vip_interface`. `auto` and `lo` are skipped.
- */
+/** Reads the mode and the interface from the DaemonSets and static pods of kube-vip. Its allocator's ConfigMap has neither. */
 
 import { interfaceName } from './interfaces.ts';
 import { servesServices, variablesOf } from './kube-vip-programs.ts';

@@ -9,11 +9,8 @@
  * | kube-vip | all, unless its pods use another mode                     | see `kube-vip-agents.ts`       |
  * | PureLB   | none gets the key: it announces only in a node's subnets  | the LBNodeAgent                |
  *
- * OpenELB's `can_reach:IP` becomes the /16 or /48 of that IP if the pool overlaps it, and otherwise the default NIC.
- *
  * A pool that was also advertised over BGP does not get `layer2`, unless the input has no peer. It gets the layer 2 node and Service
- * selectors, but no `prefer_nodes`, which would stop the other nodes from advertising it. A Node's subnet is assumed to be the /24 or
- * /64 of its address.
+ * selectors, but no `prefer_nodes`, which would stop the other nodes from advertising it.
  */
 
 import { familyOf, type Ip, type Prefix, parseIp, prefixRange } from '../../lib/ip.ts';

@@ -1,8 +1,3 @@
-/**
- * docs/metallb.md maps each of MetalLB's fields to lbd's key. Overlapping BGPAdvertisements with `serviceSelectors` and a different
- * `localPref` or `asPathPrepend` have their routes withheld, as in MetalLB.
- */
-
 import { MAX_PREPEND } from '../../config/schema/bgp-schema.ts';
 import { BOTH_FAMILIES, type Family } from '../../lib/ip.ts';
 import { closestMatch } from '../../lib/text/suggest.ts';

@@ -6,8 +6,8 @@
  *
  * - With `external_routing`, lbd assumes that another program provides the routes.
  * - Hosts do not gossip which routes exceed `max_prefixes`, and lbd cannot see those of the old load balancer.
- * - A host whose lbd has just started counts as working until `OUTAGE_AFTER_MS`, even without a BGP session, unless it already had the
- *   outage before the restart.
+ * - A host whose lbd has just started counts as working for a while, even without a BGP session, unless it already had the
+ *   outage before the restart (`state/hosts/outage-watch.ts`).
  * - A host without the API server keeps its last plan, and the other hosts do not know that.
  */
 

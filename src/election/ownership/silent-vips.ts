@@ -4,9 +4,6 @@
  * damped.
  *
  * A single reporter may just be unable to reach the owner (safety rule 15), so a second report is needed unless no other host can probe.
- *
- * The former owner ranks last for the VIP for an hour, so that a drain or a failover does not bring it back. `lbctl rebalance`, `lbctl
- * undrain` or a restart on that host ends this.
  */
 
 import { type DamperPolicy, type DamperStatus, FlapDamper } from '../../lib/flap-damper.ts';

@@ -2,9 +2,9 @@
  * The gate (`gate.bpf.c`) falls back to Cilium in these cases:
  *
  *   no host knows a forwarded packet             the last host returns it to the owner, whose Cilium gets the connection
- *   Cilium may have connections older than it    unknown packets go to Cilium, for up to three hours (`gate-maps.ts`)
+ *   Cilium may have older connections            unknown packets go to Cilium, for up to three hours (`gate-maps.ts`)
  *   a redirected SYN gets no answer              its retransmission goes to Cilium
- *   too many of a port's do                      the port has no credit, and Cilium gets its SYNs, except for an occasional trial
+ *   many redirected SYNs of a port get none      the port has no credit, and Cilium gets its SYNs, except for an occasional trial
  *   lbd crashes while a node is dead             the helper ends the redirects. Until then `guard-table.ts` drops the marked SYNs
  *   the agent reports a host firewall            unless `[ebpf] enabled` is set, the gate takes no new connection, and then detaches
  *

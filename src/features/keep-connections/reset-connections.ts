@@ -2,7 +2,7 @@
  * Finds connections that conntrack lists as established although their clients have dropped them. That happens when another host sent
  * the reset, as while this host was unreachable. Here, such a connection looks like an idle one, so only its client can tell.
  *
- * lbd sends it a SYN-ACK. A client that has the connection answers with an ACK (RFC 5961), and any other with a reset.
+ * lbd sends the client a SYN-ACK. A client that has the connection answers with an ACK (RFC 5961), and any other with a reset.
  */
 
 import { after, type Instant } from '../../lib/time.ts';

@@ -4,7 +4,7 @@
  *
  *   the observer shows                                       lbd
  *   clients of a TCP port go unanswered                      checks that port
- *   clients of a port that probes cannot judge do            checks ports of two namespaces instead, ever more rarely
+ *   the same, on a port that probes cannot judge             checks ports of two namespaces instead, ever more rarely
  *   this host stops forwarding a UDP port's datagrams        does the same, counted apart
  *   a busy port falls silent                                 checks it, because the observer misses drops before the IP layer
  *   a port's first answer                                    probes it once. If that is lost, and again later, probes are no evidence there

@@ -2,7 +2,8 @@
  * The facts that say whether routers learn a routed VIP from a host, and how long they keep its routes without lbd. Only the host
  * knows its own BGP peers, sessions and rules. A host without these facts is assumed to advertise everything.
  *
- * Standbys may wait for a host's lbd for at most 80 % of the time for which its routers keep the routes, and at most 12 s:
+ * Standbys may wait for a host's lbd for a part of the time for which its routers keep the routes (`bgp/retention.ts`,
+ * `STANDBY_WAIT_FRACTION`), rounded down to `EXIT_WAITS_MS`. That gives:
  *
  *   its lbd                         default `hold_time`               `bfd = "300ms"`                     BIRD or FRR advertises
  *   restarts                        7 s                               2 s                                 12 s

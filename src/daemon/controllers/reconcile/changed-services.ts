@@ -1,6 +1,6 @@
 /**
- * Conditions also depend on state that no list shows, such as whether an owner answers ARP. So after any change but one of endpoints, the
- * allocator compares all of them, at an interval that grows with the number of Services.
+ * Conditions also depend on state that no list shows, such as whether an owner answers ARP. So the allocator also compares the
+ * conditions of all Services, unless only endpoints have changed. It does so at an interval that grows with their number.
  */
 
 import type { Claim, WantedVip } from '../../../election/types.ts';

@@ -6,7 +6,7 @@
  *
  * With two hosts, or with IPVS, the gateway or a reference plays the client. A failure then proves nothing, so the path keeps its state.
  *
- * IPVS needs that because every node treats the VIP as its own address, and drops packets that come from it. Each host has its own source
+ * With IPVS, no host can play the client: every node treats the VIP as its own address, and drops packets that come from it. Each host has its own source
  * ports for the tests, so the owner can tell which host a reply belongs to.
  */
 
