@@ -1,13 +1,23 @@
 import { ManyVipsLab, type StepResult } from '../test/support/many-vips-lab.ts';
 import { type Figures, sized } from './harness.ts';
+import { timePortChanges } from './restart-ports.ts';
 
-/** A drain, a failover and a restart with as many layer 2 VIPs as lbd is built for. Each hits the host with the most VIPs. */
+/**
+ * A drain, a failover and a restart with as many layer 2 VIPs as lbd is built for. Each hits the host with the most VIPs.
+ * `PARTS` (default all): `moves`, and `ports` for ports that change during a restart. `VIPS`: another number of VIPs, at least 8.
+ */
 
-const COUNT = sized(10_000, 30);
+const PARTS = process.env['PARTS']?.split(',') ?? ['moves', 'ports'];
+const COUNT = Number(process.env['VIPS'] ?? sized(10_000, 30));
 /** Half the lifetime of 10,000 VIPs. A host drops a VIP that it has not renewed by then. */
 const WATCH_MS = sized(30_000, 0);
 
 export async function run(figures: Figures): Promise<void> {
+  if (PARTS.includes('moves')) await timeMoves(figures);
+  if (PARTS.includes('ports')) await timePortChanges(figures, COUNT);
+}
+
+async function timeMoves(figures: Figures): Promise<void> {
   await using lab = await ManyVipsLab.start(COUNT);
   const { cluster } = lab;
 
