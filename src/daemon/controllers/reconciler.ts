@@ -75,7 +75,7 @@ export class Reconciler {
 
     // 1. Read inputs. If parsing the Services used up its time slice, the next run continues where it stopped.
     const inputs = readInputs(deps, statuses.writes);
-    if (inputs === undefined) return deps.scheduler.soon();
+    if (inputs === undefined) return deps.scheduler.resume();
     // 2. Allocate VIPs to the Services.
     deps.scheduler.runAllocateStage(allocation.allocate(inputs), (result) => {
       if (!this.#isRunning) return;

@@ -35,13 +35,17 @@ export type Scheduler = Omit<ReconcileScheduler, 'runNow' | 'backoffMs'>;
  * of that turn. By then, the previous run's netlink and API requests have been sent.
  *
  * Backoff limits reconciling to an eighth of the CPU time. During a flood of Service changes, even short runs are spaced out. This
- * batches gossip, ARP probes and netlink requests, which cost more CPU time than the runs themselves.
+ * batches gossip, ARP probes and netlink requests, which cost more CPU time than the runs themselves. Catching up with
+ * the cluster after a start is exempt from the backoff: it happens once, and its CPU time says nothing about the rate of changes.
  */
 export class ReconcileScheduler {
   readonly #reconcile: (isForEndpoints: boolean) => void;
   readonly #clock: () => Instant;
   readonly #cpuMs: () => number;
   #isRunDue = false;
+  /** Whether the next run, and the latest one, are exempt from the backoff. */
+  #isCatchUpDue = false;
+  #isCatchingUp = false;
   /** The next run may reuse the last allocation, because only endpoints have changed since the last run began. */
   #mayReuseAllocation = false;
   #nonUrgentTimer: NodeJS.Timeout | undefined;
@@ -98,6 +102,20 @@ export class ReconcileScheduler {
     this.#scheduleRun();
   }
 
+  /** Reconciles without backoff. Neither this run nor the earlier ones delay the next. For work that is needed once per start. */
+  catchUp(): void {
+    this.#recentCpuMs = 0;
+    this.#mayReuseAllocation = false;
+    this.#isRunDue = this.#isCatchUpDue = true;
+    this.#scheduleRun();
+  }
+
+  /** Reconciles again, because the current run has used up its time slice before the allocate stage. */
+  resume(): void {
+    if (this.#isCatchingUp) this.catchUp();
+    else this.soon();
+  }
+
   #scheduleRun(): void {
     const { backoffMs } = this;
     const reconcile = () => {
@@ -130,6 +148,8 @@ export class ReconcileScheduler {
   #startRun(isForEndpoints: boolean): void {
     this.#lastRunAt = this.#clock();
     this.#isRunDue = false;
+    this.#isCatchingUp = this.#isCatchUpDue;
+    this.#isCatchUpDue = false;
     // This is for the next run, which may reuse this run's allocation unless `soon()` or `later()` is called meanwhile.
     this.#mayReuseAllocation = true;
     clearTimeout(this.#nonUrgentTimer);
@@ -210,7 +230,8 @@ export class ReconcileScheduler {
     const cpuBeforeMs = this.#cpuMs();
     work();
     this.#sliceEndedAt = this.#clock();
-    this.#recentCpuMs = carriedOverMs + this.#cpuMs() - cpuBeforeMs;
+    const isExempt = this.#isCatchingUp || this.#isCatchUpDue;
+    this.#recentCpuMs = isExempt ? 0 : carriedOverMs + this.#cpuMs() - cpuBeforeMs;
   }
 
   /** How long the next reconciliation must wait, to limit the share of CPU time that reconciling takes. */

@@ -42,6 +42,8 @@ export class ReconcileTriggers {
   readonly #allocation: AllocateStage;
   readonly #statusWrites: StatusWrites;
   readonly #conditions: ConditionWriter;
+  /** What the API server has listed since lbd started. Endpoints count only with the Services, because the plan needs those first. */
+  #listed: 'nothing' | 'services' | 'all' = 'nothing';
   #conflictCheckTimer: NodeJS.Timeout | undefined;
   #eventsTimer: NodeJS.Timeout | undefined;
 
@@ -60,6 +62,8 @@ export class ReconcileTriggers {
   /** Schedules a reconciliation for a watch event: a changed Service, changed endpoints, or any other object (`undefined`). */
   clusterChanged(change: ClusterChange): void {
     const { scheduler } = this.#deps;
+    // All that changed while lbd was down takes effect only with this run.
+    if (change === undefined && this.#noteFirstList()) return scheduler.catchUp();
     // These two never wait for the batch of a flood: clients fail until a VIP has left a node that cannot serve it.
     if (change === undefined) return scheduler.soon();
     if (change === 'lost-endpoint') return scheduler.soonForEndpoints();
@@ -116,6 +120,15 @@ export class ReconcileTriggers {
   close(): void {
     clearTimeout(this.#conflictCheckTimer);
     clearTimeout(this.#eventsTimer);
+  }
+
+  /** Returns true if a first list has completed since the last call, which happens at most twice. */
+  #noteFirstList(): boolean {
+    const { cluster } = this.#deps;
+    if (this.#listed === 'all' || !cluster.synced()) return false;
+    const before = this.#listed;
+    this.#listed = cluster.endpointsSynced() ? 'all' : 'services';
+    return this.#listed !== before;
   }
 
   #isUrgent(change: ServiceChange): boolean {

@@ -3,6 +3,7 @@ import type { Config } from '../../../config/types.ts';
 import type { Controller } from '../../../daemon/controllers/controller.ts';
 import { problem, truncateProblems } from '../../../daemon/messages/problems/problem.ts';
 import { staticAddresses } from '../../../daemon/plan/static-addresses.ts';
+import type { VipPlan } from '../../../daemon/plan/vip-plan.ts';
 import type { Problem } from '../../../daemon/types.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
 import type { KernelState } from '../../../iface/host/observed.ts';
@@ -58,6 +59,8 @@ export class PortFilter implements Controller {
     problems: (reason) => this.#rejectionProblems(reason),
   });
   #vips: FilterInput['addresses'] | undefined;
+  /** Whether `#vips` come from the API server's list of Services, and not from the cache file. */
+  #areVipsListed = false;
   readonly #lastPlan = new LastResult<void>();
   #filteredVips: ReadonlyMap<Ip, FilteredVip> = new Map();
   #networks = NO_NETWORK_FILTERS;
@@ -80,13 +83,19 @@ export class PortFilter implements Controller {
     this.#tables.schedule();
   }
 
-  apply({ addresses }: Pick<FilterInput, 'addresses'>): void {
+  apply({
+    addresses,
+    areServicesListed,
+  }: Pick<FilterInput, 'addresses'> & Pick<VipPlan, 'areServicesListed'>): void {
     this.#vips = addresses;
+    this.#areVipsListed = areServicesListed;
+    // Replacing the previous process's rules takes long, and the rate limit would delay the next change by a multiple of that.
+    if (areServicesListed && this.#options.driver.hasEarlierRules) this.#tables.scheduleNow();
     const { guarded, vipNetworks } = this.#options.host();
     // On a VIP network, the rules also depend on endpoints and Nodes.
     if ((guarded ?? vipNetworks) !== undefined) return this.#tables.schedule();
     if (!this.#isEnabled) return;
-    const inputs = [addresses, valuesOf(this.#options.services()), this.#serviceWatch?.synced];
+    const inputs = [addresses, valuesOf(this.#options.services()), areServicesListed];
     this.#lastPlan.of(inputs, () => this.#tables.schedule());
   }
 
@@ -196,8 +205,8 @@ export class PortFilter implements Controller {
       await driver.remove();
       return this.#logClosedNics(network);
     }
-    // Keep the previous process's rules until the Services are listed: the cache may lack Services whose VIPs this host has.
-    if (driver.hasEarlierRules && (this.#vips === undefined || this.#serviceWatch?.synced === false)) return;
+    // Keep the previous process's rules until a plan has the listed Services: the cache may lack some whose VIPs this host has.
+    if (driver.hasEarlierRules && !this.#areVipsListed) return;
     const present = presentVips(network, networks).map((ip) => ({ ip, services: [] }));
     this.#filteredVips = await runInSlices(
       filteredVips({

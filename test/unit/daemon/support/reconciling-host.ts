@@ -87,6 +87,8 @@ export class ReconcilingHost implements Disposable {
       scheduler: {
         soon,
         later: soon,
+        catchUp: soon,
+        resume: soon,
         soonForEndpoints: () => {
           if (this.due === 'nothing') this.due = 'endpoints';
         },

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
+import { setImmediate as turn } from 'node:timers/promises';
 import type { VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { ARP_TABLE_ONLY } from '../../../../src/features/service-ports-only/io/filter-driver.ts';
 import {
@@ -14,8 +15,10 @@ import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { ListedMap } from '../../../../src/lib/reuse/listed-map.ts';
 import { instant } from '../../../../src/lib/time.ts';
+import { ownLoopTurn } from '../../../../src/sys/time-slices.ts';
 import { dmzHost, type HostCase } from '../../../support/dmz-host.ts';
 import { sleep, waitFor } from '../../../support/wait.ts';
+import { stopClocks } from '../../stop-clocks.ts';
 
 const VIP = '192.0.2.1';
 const WEB = serviceItem({
@@ -65,7 +68,10 @@ function start(t: TestContext, servicePortsOnly: boolean | undefined) {
   t.after(() => filter.close());
   filter.start();
   const plan = async (...ips: string[]) => {
-    filter.apply({ addresses: ips.map((ip) => ({ ip: ip as Ip, services: [WEB.key] })) });
+    filter.apply({
+      addresses: ips.map((ip) => ({ ip: ip as Ip, services: [WEB.key] })),
+      areServicesListed: world.watch.synced,
+    });
     await waitFor(() => world.programmed !== undefined, { describe: 'an update' });
   };
   return { filter, driver, services, world, plan, codes: () => filter.problems().map(({ code }) => code) };
@@ -107,12 +113,39 @@ test('a plan causes an update only if the VIPs, the Services or the state of the
   ]) {
     change();
     world.programmed = undefined;
-    filter.apply({ addresses });
+    filter.apply({ addresses, areServicesListed: world.watch.synced });
     await waitFor(() => world.programmed !== undefined, { describe: 'an update' });
   }
   world.programmed = undefined;
-  filter.apply({ addresses });
+  filter.apply({ addresses, areServicesListed: world.watch.synced });
   await sleep(200);
+  assert.equal(world.programmed, undefined);
+});
+
+test("the previous process's rules are replaced without the rate limit once the Services are listed", async (t) => {
+  assert.ok(WEB);
+  // Without clock and timers, a rate-limited sync never starts.
+  stopClocks(t, 'performance');
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const { filter, driver, world } = start(t, undefined);
+  driver.hasEarlierRules = true;
+  const programmed = async () => {
+    for (let count = 0; count < 20; count++) await ownLoopTurn();
+    return world.programmed;
+  };
+  assert.equal(await programmed(), undefined);
+  filter.apply({ addresses: [{ ip: VIP as Ip, services: [WEB.key] }], areServicesListed: true });
+  assert.equal(await programmed(), VIP);
+});
+
+test("the previous process's rules outlast a plan from the cache file, even if the list has arrived since", async (t) => {
+  assert.ok(WEB);
+  const { filter, driver, world } = start(t, undefined);
+  driver.hasEarlierRules = true;
+  filter.apply({ addresses: [{ ip: VIP as Ip, services: [WEB.key] }], areServicesListed: false });
+  // The queue runs the sync that `start()` has requested, and `close()` waits for its end.
+  await turn();
+  await filter.close();
   assert.equal(world.programmed, undefined);
 });
 
