@@ -24,10 +24,13 @@ export type Comparison<Subject> = {
   readonly skipped?: number;
   /** In all labs of a version together, at least. */
   readonly rounds: number;
-  /** Subjects at rest do not disturb each other, so all are measured at the same time. */
-  readonly isAtRest?: boolean;
-  measure(subject: Subject, index: number): Promise<Times>;
+  /** Measures all subjects at the same time instead of in turns: subjects at rest, or those that work in lock step. */
+  readonly isSimultaneous?: boolean;
+  measure(subject: Subject, index: number, lockStep: LockStep): Promise<Times>;
 };
+
+/** Resolves when all subjects that are being measured have called it equally often. */
+export type LockStep = () => Promise<void>;
 
 type Options = {
   readonly bench?: string;
@@ -73,7 +76,7 @@ export async function atRestBesideReleased<Subject extends Closable>(
 ): Promise<void> {
   const versions = newVersions();
   const labs = Array.from({ length: IDLE_LABS }, (_, lab) => inTurn(versions, lab)).flat();
-  await withSubjects(labs, start, (running) => compare(running, { ...comparison, isAtRest: true }));
+  await withSubjects(labs, start, (running) => compare(running, { ...comparison, isSimultaneous: true }));
   recordRatios(figures, versions, {});
 }
 
@@ -120,16 +123,26 @@ function recordRatios(figures: Figures, versions: Versions, { bench = 'released'
 
 async function compare<Subject>(
   running: Running<Subject>,
-  { skipped = 0, rounds, isAtRest, measure }: Comparison<Subject>,
+  { skipped = 0, rounds, isSimultaneous, measure }: Comparison<Subject>,
 ): Promise<void> {
   for (let index = 0; index < skipped + rounds; index++) {
+    const lockStep = newLockStep(isSimultaneous ? running.length : 1);
     const measureOne = async ([version, subject]: Running<Subject>[number]) => {
-      const found = await measure(subject, index);
+      const found = await measure(subject, index, lockStep);
       if (index >= skipped) version.times.push(found);
     };
-    if (isAtRest) await Promise.all(running.map(measureOne));
+    if (isSimultaneous) await Promise.all(running.map(measureOne));
     else for (const each of inTurn(running, index)) await measureOne(each);
   }
+}
+
+function newLockStep(subjects: number): LockStep {
+  const waiting: (() => void)[] = [];
+  return () =>
+    new Promise((resolve) => {
+      // The slower subject goes on first, so that neither is always ahead.
+      if (waiting.unshift(resolve) === subjects) for (const resume of waiting.splice(0)) resume();
+    });
 }
 
 /** What comes second finds warm caches and a fast processor, so both come first in turn. */

@@ -1,14 +1,17 @@
 import assert from 'node:assert/strict';
+import { fileURLToPath } from 'node:url';
 import { compareIps, type Ip, ipFromNumber, ipToNumber } from '../src/lib/ip.ts';
 import type { Cluster } from '../test/support/cluster.ts';
 import { setEndpoints } from '../test/support/endpoints.ts';
 import { missingPrograms } from '../test/support/kubernetes-programs.ts';
+import type { LabProcess } from '../test/support/lab/lab-process.ts';
 import { sleep, waitFor } from '../test/support/wait.ts';
-import { besideReleased, type Comparison, isAsked, type Times } from './beside-released.ts';
+import { besideReleased, type Comparison, isAsked, type LockStep, type Times } from './beside-released.ts';
 import { callsDuring } from './call-counts.ts';
 import { countWork } from './counted-work.ts';
 import { type Figures, sized } from './harness.ts';
 import { cpuSeconds, memoryOf, sleepsOf } from './process-figures.ts';
+import type { RouterTask } from './router-agent.ts';
 import { timeCreation } from './service-times.ts';
 import { startWideCluster, WIDE_POOL } from './wide-cluster.ts';
 
@@ -18,7 +21,7 @@ import { startWideCluster, WIDE_POOL } from './wide-cluster.ts';
  *   wake-ups   wake-ups a second at rest
  *   counts     the work for each of three new Services a second
  *   single     the time from one new Service to its first ARP reply
- *   burst      1,000 new Services, and the minute after
+ *   burst      1,000 new Services while a router asks for their addresses, and the minute after
  *   rest       the same, and then CPU time and memory at rest
  *
  * The first two hardly depend on the machine's load, and run in one lab of each version. `LABS`: the number of labs for the others.
@@ -30,6 +33,8 @@ const LABS = Number(process.env['LABS'] ?? sized(3, 1));
 const SERVICES = sized(1_000, 3);
 const MINUTE_MS = sized(60_000, 10);
 const LIMIT_MS = 300_000;
+const ROUTER_AGENT = fileURLToPath(new URL('router-agent.ts', import.meta.url));
+const ARP_REQUESTS_PER_S = 1_000;
 /** Like Helm or Argo CD. */
 const STREAM = { services: sized(45, 2), everyMs: 1_000 / 3 };
 /** The work for the last Service of the stream goes on for a moment. */
@@ -59,16 +64,16 @@ export async function run(figures: Figures): Promise<void> {
     if (asked.length > 0) await besideReleased(figures, start, asked, { bench: 'cost', labs });
   };
   await compare(1, [
-    isAsked('wake-ups') && { skipped: sized(3, 0), rounds: 1, isAtRest: true, measure: countWakeUps },
+    isAsked('wake-ups') && { skipped: sized(3, 0), rounds: 1, isSimultaneous: true, measure: countWakeUps },
     isAsked('counts') && { rounds: 1, measure: countStream },
   ]);
   await compare(LABS, [
     isAsked('single') && { skipped: sized(5, 0), rounds: sized(30 * LABS, 1), measure: createOne },
   ]);
   await compare(LABS, [
-    (isAsked('burst') || isAsked('rest')) && { rounds: 1, measure: createServices },
+    (isAsked('burst') || isAsked('rest')) && { rounds: 1, isSimultaneous: true, measure: createServices },
     // The slow round of announcements for 1,000 new VIPs takes more than five minutes.
-    isAsked('rest') && { skipped: sized(5, 1), rounds: 1, isAtRest: true, measure: rest },
+    isAsked('rest') && { skipped: sized(5, 1), rounds: 1, isSimultaneous: true, measure: rest },
   ]);
 }
 
@@ -118,9 +123,7 @@ async function countStream({ cluster, binary }: Subject): Promise<Times> {
 }
 
 async function createOne({ cluster }: Subject, index: number): Promise<Times> {
-  const highest = [...(await heldVips(cluster))].sort(compareIps).at(-1);
-  assert(highest !== undefined, 'no host has the VIP of the first Service');
-  const next = ipFromNumber('v4', ipToNumber(highest) + 1n);
+  const next = await nextVip(cluster);
   const { toStatus, toAnswer } = await timeCreation(cluster.lab, { name: `single-${index}` }, next);
   await sleep(AFTER_SINGLE_MS);
   return {
@@ -129,24 +132,48 @@ async function createOne({ cluster }: Subject, index: number): Promise<Times> {
   };
 }
 
+async function nextVip(cluster: Cluster): Promise<Ip> {
+  const highest = [...(await heldVips(cluster))].sort(compareIps).at(-1);
+  assert(highest !== undefined, 'no host has the VIP of the first Service');
+  return ipFromNumber('v4', ipToNumber(highest) + 1n);
+}
+
 async function createWithEndpoints({ lab: { api }, hosts }: Cluster, name: string): Promise<void> {
   await api.createService({ name });
   await setEndpoints(api, name, hosts);
 }
 
-/** Creates the Services one after the other, as `kubectl create` does, each with an endpoint on every host. */
-async function createServices({ cluster }: Subject): Promise<Times> {
+/**
+ * Creates the Services one after the other, as `kubectl create` does, each with an endpoint on every host. lbd batches its work by
+ * time, so a slower burst costs more. In lock step, both versions get their Services at the same pace and under the same load.
+ */
+async function createServices({ cluster }: Subject, _: number, lockStep: LockStep): Promise<Times> {
   const { api } = cluster.lab;
   const names = Array.from({ length: SERVICES }, (_, index) => `web-${index}`);
+  const router = await startRouter(cluster);
+  await lockStep();
   const startedMs = performance.now();
   const burst = await cpuSecondsDuring(cluster, async () => {
-    for (const name of names) await createWithEndpoints(cluster, name);
+    for (const name of names) {
+      await createWithEndpoints(cluster, name);
+      await lockStep();
+    }
     for (const name of names) await api.waitForAddresses(name, { timeoutMs: LIMIT_MS });
     await allHeld(cluster, SERVICES + 1);
   });
   const announcedS = (performance.now() - startedMs) / 1_000;
-  const after = await cpuSecondsDuring(cluster, () => sleep(MINUTE_MS));
+  const [after] = await Promise.all([cpuSecondsDuring(cluster, () => sleep(MINUTE_MS)), router.stop()]);
   return { [ANNOUNCED]: announcedS, [BURST]: sum(burst), [AFTER]: sum(after) };
+}
+
+/** The router asks for the addresses that the next `SERVICES` Services will get. */
+async function startRouter(cluster: Cluster): Promise<LabProcess> {
+  const { client } = cluster;
+  const first = await nextVip(cluster);
+  const task: RouterTask = { source: client.ip, first, count: SERVICES, requestsPerS: ARP_REQUESTS_PER_S };
+  const router = await client.spawn([process.execPath, ROUTER_AGENT, JSON.stringify(task)]);
+  await router.waitForLine(/^asking$/);
+  return router;
 }
 
 async function allHeld(cluster: Cluster, count: number): Promise<void> {
