@@ -662,7 +662,7 @@ export class Layer2Vips {
     this.#probeAhead.advance(now, (ip) => this.#addressStates.get(ip) !== undefined);
     const output = this.#probes.advance(now);
     for (const ip of output.concluded) this.#converge(ip, now);
-    if (output.concluded.length > 0) this.#probeAhead.schedule(now);
+    this.#probeAhead.onConcluded(output.concluded);
     if (output.presumedFree.some((ip) => this.#probeAhead.has(ip)))
       this.#effects.push({ kind: 'probe-result-changed', isFree: true });
     for (const served of output.stillServed) this.#report({ kind: 'still-served', ...served });

@@ -58,12 +58,17 @@ export class ProbeAhead {
     return answered.length > 0;
   }
 
+  /** Handles probe series that got no reply. That concerns no other address, except one that `deadline()` lets wait for idleness. */
+  onConcluded(ips: readonly Ip[]): void {
+    for (const ip of ips) if (this.has(ip)) this.schedule(this.#probing.dueAt(ip));
+  }
+
   has(ip: Ip): boolean {
     return this.#urgencyByIp.has(ip);
   }
 
-  schedule(now: Instant): void {
-    this.#dueAt = earliest(this.#dueAt, now);
+  schedule(at: Instant): void {
+    this.#dueAt = earliest(this.#dueAt, at);
   }
 
   /** Starts the probe series that are due. `isAcquiring` returns true for addresses that this host already holds or is acquiring. */

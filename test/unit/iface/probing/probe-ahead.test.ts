@@ -218,3 +218,13 @@ describe('a member that answers for the address of a deleted Service', () => {
     assert.equal(availabilityOf(host.machine, X, host.now).kind, 'unknown');
   });
 });
+
+test('the end of one probe series does not make lbd look at all other waiting addresses again', (t) => {
+  const ips = Array.from({ length: 200 }, (_, at) => `192.0.2.${20 + at}`);
+  const host = new FakeHost().start();
+  const { mock } = t.mock.method(host.machine, 'selectNic');
+  host.plan([], ips).advance(1_000);
+  const looks = mock.callCount();
+  for (const ip of ips) assert.equal(availabilityOf(host.machine, ip as Ip, host.now).kind, 'usable');
+  assert.ok(looks <= 2 * ips.length, `${looks} looks`);
+});
