@@ -37,7 +37,8 @@ export function* reuseUnchanged<Address extends { readonly ip: Ip }>(
     let previousVip = previous[index];
     if (previousVip === address) return address;
     if (previousVip?.ip !== address.ip) {
-      byIp ??= new Map(previous.map((each) => [each.ip, each]));
+      // A VIP that has kept its place is not looked up. So new VIPs at the end of the list need no index of all others.
+      byIp ??= new Map(previous.filter((each, at) => each !== current[at]).map((each) => [each.ip, each]));
       previousVip = byIp.get(address.ip);
     }
     return previousVip !== undefined && isEqual(previousVip, address, comparison) ? previousVip : address;

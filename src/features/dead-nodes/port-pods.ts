@@ -5,7 +5,7 @@ import type { EndpointSlice, NodeName, ReadyPod, Service, ServiceKey } from '../
 import type { SlicesOf } from '../../kube/watch/slices-by-service.ts';
 import { itemsOverLimit, tenantOf } from '../../lib/fair-share.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
-import { mapInSteps, type Steps } from '../../lib/steps.ts';
+import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { MAX_TARGETS } from './redirect-limits.ts';
 import type { ClusterView } from './types.ts';
 
@@ -43,22 +43,26 @@ export function candidatePods(
  * the limit of the redirects (safety rule 14).
  */
 export function* vipsToWatch(addresses: ClusterView['addresses'], view: PodView): Steps<ReadonlySet<Ip>> {
-  const sizeOf = (service: Service, family: Family) => {
-    let [pods, targets] = [0, 0];
-    for (const slice of slicesIn(family, view.slicesOf(service.key))) {
-      if (!slice.ports?.some(({ protocol }) => protocol === 'TCP')) continue;
-      pods += candidatePods(service, slice, view.ownNode).length;
-      // Pods on this node reach all pods of a Local Service.
-      targets += (slice.ready?.length ?? 0) * slice.ports.length;
+  const wanted: (ClusterView['addresses'][number] & { readonly targets: number })[] = [];
+  // This runs every second while Services change, so it builds no lists for each VIP.
+  yield* eachInSteps(addresses, ({ ip, services }) => {
+    const isV6 = familyOf(ip) === 'v6';
+    let hasChoice = false;
+    let targets = 0;
+    for (const key of services as readonly ServiceKey[]) {
+      const service = view.services.get(key);
+      if (service === undefined || isIgnoredByKubeProxy(service.labels)) continue;
+      let pods = 0;
+      for (const slice of view.slicesOf(key)) {
+        if ((slice.addressType === 'IPv6') !== isV6 || !slice.ports?.some(isTcp)) continue;
+        pods += candidatePods(service, slice, view.ownNode).length;
+        // Pods on this node reach all pods of a Local Service.
+        targets += (slice.ready?.length ?? 0) * slice.ports.length;
+      }
+      hasChoice ||= pods > 1;
     }
-    return { pods, targets };
-  };
-  const sized = yield* mapInSteps(addresses, ({ ip, services }) => {
-    const sizes = proxiedServices(services, view).map((service) => sizeOf(service, familyOf(ip)));
-    const targets = sizes.reduce((sum, size) => sum + size.targets, 0);
-    return { ip, services, targets, hasChoice: sizes.some(({ pods }) => pods > 1) };
+    if (hasChoice) wanted.push({ ip, services, targets });
   });
-  const wanted = sized.filter(({ hasChoice }) => hasChoice);
   const omitted =
     wanted.reduce((sum, { targets }) => sum + targets, 0) > MAX_TARGETS
       ? itemsOverLimit(
@@ -68,7 +72,13 @@ export function* vipsToWatch(addresses: ClusterView['addresses'], view: PodView)
           ({ targets }) => targets,
         )
       : undefined;
-  return new Set(wanted.flatMap((vip) => (omitted?.has(vip) ? [] : vip.ip)));
+  const watched = new Set<Ip>();
+  for (const vip of wanted) if (!omitted?.has(vip)) watched.add(vip.ip);
+  return watched;
+}
+
+function isTcp({ protocol }: { readonly protocol: string }): boolean {
+  return protocol === 'TCP';
 }
 
 /** The TCP ports of these Services in one IP family, each with its pods. */

@@ -11,6 +11,7 @@ import { BEFORE_GOSSIP, type Peer, type Peers } from '../../election/peers.ts';
 import type { Claim, MemberName } from '../../election/types.ts';
 import type { IfIndex } from '../../iface/types.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
+import { changesBetween } from '../../lib/reuse/list-changes.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { CountedElement, MapElement } from './former-host-table.ts';
 import { isOtherHost, MAX_OWNERS, nextHopsOf, OwnerHistory, type OwnerHost } from './owner-history.ts';
@@ -279,19 +280,17 @@ export class FormerHosts {
   }
 
   #recordClaims(claims: readonly Claim[]): void {
+    const { added, removed } = changesBetween(this.#lastClaimList, claims);
     this.#lastClaimList = claims;
     if (claims.length > 0) this.#possiblyOwnedVips ??= new Set(claims.map(({ ip }) => ip));
-    for (const claim of claims) {
-      const { ip, owner } = claim;
-      // Fast path: skip a VIP whose ownership claim is the same object as before. Few claims change at a time.
-      if (this.#claimByVip.get(ip) === claim) continue;
-      this.#claimByVip.set(ip, claim);
-      if (owner !== undefined) this.#queueOwners(ip, owner);
+    for (const claim of added) {
+      this.#claimByVip.set(claim.ip, claim);
+      if (claim.owner !== undefined) this.#queueOwners(claim.ip, claim.owner);
     }
-    if (this.#claimByVip.size === claims.length) return;
-    const claimedVips = new Set(claims.map(({ ip }) => ip));
-    for (const ip of this.#claimByVip.keys()) {
-      if (claimedVips.has(ip)) continue;
+    for (const claim of removed) {
+      const { ip } = claim;
+      // A newer claim may have replaced it.
+      if (this.#claimByVip.get(ip) !== claim) continue;
       this.#claimByVip.delete(ip);
       this.#ownerHistory.forget(ip);
       this.#pendingOwners.delete(ip);

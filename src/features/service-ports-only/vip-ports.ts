@@ -56,13 +56,23 @@ export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, Filtere
   const byExternalIp = yield* servicesByExternalIp(input.services.values());
   yield* eachInSteps(input.addresses, ({ ip, services: keys }) => {
     const closedNic = input.closedNicOf(ip);
-    const isOpen = input.statics.has(ip) || input.hostAddresses.has(ip) || !input.isEnabled;
+    const isStatic = input.statics.has(ip);
+    const isOpen = isStatic || input.hostAddresses.has(ip) || !input.isEnabled;
     if (closedNic === undefined && isOpen) return;
-    const owners = keys.flatMap((key) => input.services.get(key as ServiceKey) ?? []);
-    const users = withGuests(owners, byExternalIp.get(ip));
     const previous = input.previous.get(ip);
+    const listing = byExternalIp.get(ip);
+    // Nearly all VIPs are unchanged, and need no new list of their Services.
+    if (
+      !isOpen &&
+      listing === undefined &&
+      previous?.closedNic === closedNic &&
+      hasUsers(previous, keys, input)
+    )
+      return void filtered.set(ip, previous);
+    const owners = keys.flatMap((key) => input.services.get(key as ServiceKey) ?? []);
+    const users = withGuests(owners, listing);
     // An `[[address]]` exists to reach the host's own processes, and names no ports.
-    const vip = input.statics.has(ip) ? STATIC_VIP : serviceVip(users, previous);
+    const vip = isStatic ? STATIC_VIP : serviceVip(users, previous);
     if (vip === undefined && closedNic === undefined) return;
     filtered.set(
       ip,
@@ -70,6 +80,17 @@ export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, Filtere
     );
   });
   return filtered;
+}
+
+function hasUsers(
+  vip: FilteredVip | undefined,
+  keys: readonly string[],
+  { services }: FilterInput,
+): vip is FilteredVip {
+  if (vip?.users.length !== keys.length || keys.length === 0) return false;
+  for (let at = 0; at < keys.length; at++)
+    if (services.get(keys[at] as ServiceKey) !== vip.users[at]) return false;
+  return true;
 }
 
 /** The host's listening ports that the filter keeps clients of the VIP from reaching; undefined if there are none. */

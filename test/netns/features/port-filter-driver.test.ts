@@ -10,6 +10,7 @@ import { MAX_PORTS, type VipPorts } from '../../../src/features/service-ports-on
 import type { IfIndex } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { SocketStore } from '../../../src/nft/io/table-socket.ts';
+import { countCalls } from '../../support/count-calls.ts';
 import { enterOwnNamespace, ipBatch, type OtherHost, run, SKIP, startOtherHost } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
@@ -158,4 +159,17 @@ test('a rejected update leaves outdated rules only if the table exists', { skip:
     [true, true],
   ]);
   await driver.remove();
+});
+
+test('an update for one new VIP does no work on the others but to compare them', { skip: SKIP }, async () => {
+  const driver = new FilterDriver(NO_STORE);
+  const wanted = new Map(
+    Array.from({ length: 1_000 }, (_, at) => [`10.1.${at >> 8}.${at & 255}` as Ip, tcp(80)]),
+  );
+  assert.equal(await driver.update(wanted), undefined);
+  wanted.set(VIP, tcp(80));
+  const update = async () => assert.equal(await driver.update(wanted), undefined);
+  const calls = await countCalls(update, '/filter-driver.ts');
+  await driver.remove();
+  assert.ok(calls < 100, `${calls} calls`);
 });

@@ -23,13 +23,14 @@ export const MAX_BATCH_ELEMENTS = 50_000;
 export const ARP_TABLE_ONLY = 'only the arp table: ';
 
 type Filters = ReadonlyMap<Ip, VipFilter>;
+type VipChange = { readonly ip: Ip; readonly before: VipFilter | undefined; readonly after?: VipFilter };
 type FilterChange = { readonly removed: FilterEntry[]; readonly added: FilterEntry[] };
 
 /** Programs the `lbd-ports` nftables tables, which drop packets to a VIP unless they are for a port of its Services. */
 export class FilterDriver {
   readonly #socket: TableSocket;
   /** The VIPs and ports in the kernel, by IP family. A family is absent while that is unknown: at startup and after a rejection. */
-  readonly #programmedFilters = new Map<Family, Filters>();
+  readonly #programmedFilters = new Map<Family, Map<Ip, VipFilter>>();
   readonly #programmedBackends = new Map<Family, ReadonlyMap<string, Backend>>();
   #hasKubeProxy = false;
   #networks = NO_NETWORK_FILTERS;
@@ -71,11 +72,9 @@ export class FilterDriver {
     let failure: string | undefined;
     let hasOutdatedRules = false;
     for (const family of BOTH_FAMILIES) {
-      const ofFamily = new Map(wanted.entries().filter(([ip]) => familyOf(ip) === family));
       const error =
-        (await this.#updateFamily(family, ofFamily)) ?? (await this.#updateBackends(family, backends));
-      if (error === undefined) this.#programmedFilters.set(family, ofFamily);
-      else this.#programmedFilters.delete(family);
+        (await this.#updateFamily(family, wanted)) ?? (await this.#updateBackends(family, backends));
+      if (error !== undefined) this.#programmedFilters.delete(family);
       failure ??= error;
       hasOutdatedRules ||= error !== undefined && (await this.#isInKernel(family));
     }
@@ -116,11 +115,15 @@ export class FilterDriver {
 
   /** Updates the table of one IP family, or removes it if it has nothing to filter. */
   async #updateFamily(family: Family, wanted: Filters): Promise<string | undefined> {
-    const programmed = this.#programmedFilters.get(family);
+    const known = this.#programmedFilters.get(family);
     const needsTable = ({ size }: Filters) => size > 0 || hasNetworkRules(family, this.#networks);
-    const hasTable = programmed === undefined ? undefined : needsTable(programmed);
+    const hasTable = known === undefined ? undefined : needsTable(known);
+    const programmed = known ?? new Map<Ip, VipFilter>();
+    const changes = takeChanges(family, programmed, wanted);
+    // `update()` forgets this if the kernel rejects a change.
+    this.#programmedFilters.set(family, programmed);
     if (hasTable !== true) this.#programmedBackends.delete(family);
-    if (!needsTable(wanted))
+    if (!needsTable(programmed))
       return hasTable === false ? undefined : this.#socket.change(FILTER_TABLE.in(family).remove());
     let setup =
       hasTable === true
@@ -131,7 +134,7 @@ export class FilterDriver {
               networks: this.#networks,
             }),
           ];
-    for (const { removed, added } of batchesOf(programmed ?? new Map(), wanted)) {
+    for (const { removed, added } of batchesOf(changes)) {
       const failure = await this.#socket.change(concatRequests(setup, changeFilter(family, removed, added)));
       if (failure !== undefined) return failure;
       setup = [];
@@ -173,13 +176,33 @@ function backendKey({ nic, ip, protocol, port }: Backend): string {
   return `${nic.ifIndex} ${ip} ${protocol} ${port}`;
 }
 
-/** Splits the changes from `programmed` to `wanted` into netlink batches. All changes of one VIP stay in the same batch. */
-function* batchesOf(programmed: Filters, wanted: Filters): Iterable<FilterChange> {
+/** Makes `programmed` equal to the VIPs of one IP family in `wanted`, and returns what that changed. */
+function takeChanges(family: Family, programmed: Map<Ip, VipFilter>, wanted: Filters): readonly VipChange[] {
+  const changes: VipChange[] = [];
+  let wantedCount = 0;
+  for (const [ip, after] of wanted) {
+    const before = programmed.get(ip);
+    if (before === undefined && familyOf(ip) !== family) continue;
+    wantedCount += 1;
+    if (before === after) continue;
+    programmed.set(ip, after);
+    if (before?.ports !== after.ports || before.closedNic !== after.closedNic)
+      changes.push({ ip, before, after });
+  }
+  if (programmed.size === wantedCount) return changes;
+  for (const [ip, before] of programmed) {
+    if (wanted.has(ip)) continue;
+    programmed.delete(ip);
+    changes.push({ ip, before });
+  }
+  return changes;
+}
+
+/** Splits the changes into netlink batches. All changes of one VIP stay in the same batch. */
+function* batchesOf(changes: readonly VipChange[]): Iterable<FilterChange> {
   let batch: FilterChange = { removed: [], added: [] };
   let elements = 0;
-  for (const ip of new Set([...programmed.keys(), ...wanted.keys()])) {
-    const [before, after] = [programmed.get(ip), wanted.get(ip)];
-    if (before?.ports === after?.ports && before?.closedNic === after?.closedNic) continue;
+  for (const { ip, before, after } of changes) {
     if (before !== undefined) batch.removed.push({ ip, ...before });
     if (after !== undefined) batch.added.push({ ip, ...after });
     for (const filter of [before, after]) if (filter !== undefined) elements += elementCount(filter);

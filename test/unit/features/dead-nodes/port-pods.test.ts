@@ -5,6 +5,7 @@ import { MAX_TARGETS } from '../../../../src/features/dead-nodes/redirect-limits
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
+import { countCalls } from '../../../support/count-calls.ts';
 import { service, slice, VIP } from './cluster-view.ts';
 
 const TWO = { '10.1.0.1': 'own', '10.1.0.2': 'other' };
@@ -67,4 +68,15 @@ test('a named TCP port has its pods of all slices, each with its own number', ()
     ports.map(({ pods }) => [...pods.keys()]),
     [['10.1.0.1 8080', '10.1.0.2 8080', '10.1.0.3 9090']],
   );
+});
+
+test('finding the VIPs to watch builds no lists for each of them', async () => {
+  const web = service('web');
+  const addresses = Array.from({ length: 200 }, (_, at) => ({
+    ip: `192.0.2.${at}` as Ip,
+    services: [web.key],
+  }));
+  const view = viewOf([[web, slice('web', TWO)]]);
+  const calls = await countCalls(() => runAllSteps(vipsToWatch(addresses, view)), '/port-pods.ts');
+  assert.ok(calls < 5 * addresses.length, `${calls} calls`);
 });

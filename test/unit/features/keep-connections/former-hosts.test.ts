@@ -402,3 +402,21 @@ test('a VIP gets its rule once its owner is a known member, as after a start of 
     { map: 'last-host', ip: VIP, ifIndex: NIC, host: ipOf(H1) },
   ]);
 });
+
+test('one new claim does not make a host read all others again', () => {
+  let reads = 0;
+  const claims = Array.from({ length: 200 }, (_, at) => ({
+    get ip() {
+      reads += 1;
+      return `10.0.1.${at}` as Ip;
+    },
+    owner: H2,
+    epoch: 1,
+  }));
+  const members = new Map([H1, H2].map((name) => [name, member(name)]));
+  const [host, peers] = [new FormerHosts(H1, () => NIC), peersOver(() => members, H1)];
+  host.update({ peers, claims });
+  reads = 0;
+  host.update({ peers, claims: [...claims, { ip: VIP, owner: H2, epoch: 1 }] });
+  assert.equal(reads, 0);
+});

@@ -11,6 +11,7 @@ import type { IfIndex } from '../../../../src/iface/types.ts';
 import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
+import { countCalls } from '../../../support/count-calls.ts';
 
 const [A, B] = ['192.0.2.1', '2001:db8::1'] as [Ip, Ip];
 
@@ -146,4 +147,12 @@ test('a closed NIC gets all its VIPs with service_ports_only = false, also stati
     [...reopened.values()].flatMap(({ closedNic }) => closedNic ?? []),
     [],
   );
+});
+
+test('the Services of an unchanged VIP are not listed again', async () => {
+  const services = Array.from({ length: 200 }, (_, at) => service(`a/web-${at}`, 80));
+  const users = Object.fromEntries(services.map(({ key }, at) => [`192.0.2.${at}`, [key]]));
+  const previous = filtered(users, services);
+  const calls = await countCalls(() => assert.deepEqual(filtered(users, services, previous), previous));
+  assert.ok(calls < 4 * services.length, `${calls} calls`);
 });
