@@ -13,6 +13,7 @@ import {
   portsReachableAt,
   shortlistOf,
 } from '../../lib/listening-ports.ts';
+import { changesBetween } from '../../lib/reuse/list-changes.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../sys/constants.ts';
 
@@ -91,6 +92,27 @@ function hasUsers(
   for (let at = 0; at < keys.length; at++)
     if (services.get(keys[at] as ServiceKey) !== vip.users[at]) return false;
   return true;
+}
+
+/** Whether the change from one list of Services to the next can affect the result of `filteredVips()` for the same VIPs. */
+export function changesPorts(
+  before: readonly Service[],
+  after: readonly Service[],
+  addresses: FilterInput['addresses'],
+): boolean {
+  const { added, removed } = changesBetween(before, after);
+  const changed = Map.groupBy([...removed, ...added], ({ key }): string => key);
+  for (const [key, versions] of changed) {
+    const [one, other] = versions.map(filterFields);
+    if (one === other) changed.delete(key);
+    else if (versions.some(({ externalIps }) => externalIps !== undefined)) return true;
+  }
+  return changed.size > 0 && addresses.some(({ services }) => services.some((key) => changed.has(key)));
+}
+
+/** All that the filter reads of a Service. */
+function filterFields({ ports, labels, externalIps, isHeadless, type }: Service): string {
+  return JSON.stringify([ports, isIgnoredByKubeProxy(labels), externalIps, isHeadless, type]);
 }
 
 /** The host's listening ports that the filter keeps clients of the VIP from reaching; undefined if there are none. */

@@ -10,7 +10,6 @@ import type { KernelState } from '../../../iface/host/observed.ts';
 import type { ReflectorStatus, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
-import { LastResult } from '../../../lib/reuse/last-result.ts';
 import { valuesOf } from '../../../lib/reuse/listed-map.ts';
 import { after, type Instant, NEVER } from '../../../lib/time.ts';
 import { TableLifecycle } from '../../../nft/io/table-lifecycle.ts';
@@ -25,7 +24,13 @@ import {
   presentVips,
   whyOpen,
 } from '../network-filters.ts';
-import { type FilteredVip, type FilterInput, filteredVips, type VipFilter } from '../vip-ports.ts';
+import {
+  changesPorts,
+  type FilteredVip,
+  type FilterInput,
+  filteredVips,
+  type VipFilter,
+} from '../vip-ports.ts';
 import type { CiliumBackends } from './cilium-backends.ts';
 import { ARP_TABLE_ONLY, type FilterDriver } from './filter-driver.ts';
 
@@ -61,7 +66,8 @@ export class PortFilter implements Controller {
   #vips: FilterInput['addresses'] | undefined;
   /** Whether `#vips` come from the API server's list of Services, and not from the cache file. */
   #areVipsListed = false;
-  readonly #lastPlan = new LastResult<void>();
+  /** The Services that `#filteredVips` was computed from. Undefined during that, and if they have changed meanwhile. */
+  #syncedServices: readonly Service[] | undefined;
   #filteredVips: ReadonlyMap<Ip, FilteredVip> = new Map();
   #networks = NO_NETWORK_FILTERS;
   #hostSignature = '';
@@ -87,6 +93,7 @@ export class PortFilter implements Controller {
     addresses,
     areServicesListed,
   }: Pick<FilterInput, 'addresses'> & Pick<VipPlan, 'areServicesListed'>): void {
+    const isNewPlan = addresses !== this.#vips || areServicesListed !== this.#areVipsListed;
     this.#vips = addresses;
     this.#areVipsListed = areServicesListed;
     // Replacing the previous process's rules takes long, and the rate limit would delay the next change by a multiple of that.
@@ -95,8 +102,9 @@ export class PortFilter implements Controller {
     // On a VIP network, the rules also depend on endpoints and Nodes.
     if ((guarded ?? vipNetworks) !== undefined) return this.#tables.schedule();
     if (!this.#isEnabled) return;
-    const inputs = [addresses, valuesOf(this.#options.services()), areServicesListed];
-    this.#lastPlan.of(inputs, () => this.#tables.schedule());
+    const [synced, services] = [this.#syncedServices, valuesOf(this.#options.services())];
+    if (isNewPlan || synced === undefined || changesPorts(synced, services, addresses))
+      this.#tables.schedule();
   }
 
   /** Follows NICs that come, go, or get or lose an address. Call it after the `HostView` may have changed. */
@@ -208,6 +216,8 @@ export class PortFilter implements Controller {
     // Keep the previous process's rules until a plan has the listed Services: the cache may lack some whose VIPs this host has.
     if (driver.hasEarlierRules && !this.#areVipsListed) return;
     const present = presentVips(network, networks).map((ip) => ({ ip, services: [] }));
+    const listed = valuesOf(services());
+    this.#syncedServices = undefined;
     this.#filteredVips = await runInSlices(
       filteredVips({
         // A VIP that is in both lists gets the ports of its later entry.
@@ -220,6 +230,7 @@ export class PortFilter implements Controller {
         previous: this.#filteredVips,
       }),
     );
+    if (valuesOf(services()) === listed) this.#syncedServices = listed;
     const error = await driver.update(this.#filteredVips, !lacksKubeProxy(), networks, backends);
     this.#tables.record(error);
     if (isFiltering(error)) this.#logClosedNics(network);

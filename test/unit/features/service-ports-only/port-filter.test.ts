@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import type { VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { ARP_TABLE_ONLY } from '../../../../src/features/service-ports-only/io/filter-driver.ts';
 import {
   FIRST_LIST_GRACE_MS,
@@ -102,14 +101,14 @@ test('a VIP has a filter to explain only if the filter is on, and the kernel has
   }
 });
 
-test('a plan causes an update only if the VIPs, the Services or the state of their list have changed', async (t) => {
+test('a plan causes an update only if the VIPs, their ports or the state of the list of Services have changed', async (t) => {
   assert.ok(WEB);
   const { filter, services, world } = start(t, undefined);
-  const addresses: VipPlan['addresses'] = [];
+  const addresses = [{ ip: VIP as Ip, services: [WEB.key] }];
   for (const change of [
     () => (world.watch.synced = false),
     () => (world.watch.synced = true),
-    () => services.set(WEB.key, { ...WEB }),
+    () => services.set(WEB.key, { ...WEB, ports: [{ protocol: 'TCP', port: 443 }] }),
   ]) {
     change();
     world.programmed = undefined;
@@ -117,6 +116,9 @@ test('a plan causes an update only if the VIPs, the Services or the state of the
     await waitFor(() => world.programmed !== undefined, { describe: 'an update' });
   }
   world.programmed = undefined;
+  services.set(WEB.key, { ...WEB, ports: [{ protocol: 'TCP', port: 443 }], conditions: {} });
+  const pending = 'a/pending' as ServiceKey;
+  services.set(pending, { ...WEB, key: pending });
   filter.apply({ addresses, areServicesListed: world.watch.synced });
   await sleep(200);
   assert.equal(world.programmed, undefined);
@@ -254,4 +256,17 @@ test('the log says when a NIC is closed or opened, and status names an address t
     await filter.close();
   }
   assert.deepEqual(lines, ['ports.nic-left eth1']);
+});
+
+test('a port that an update saw only between two plans is closed again', async (t) => {
+  assert.ok(WEB);
+  const { filter, services, world } = start(t, undefined);
+  const plan = { addresses: [{ ip: VIP as Ip, services: [WEB.key] }], areServicesListed: true };
+  const hasPorts = (count: number) => () => filter.filterOf(VIP as Ip)?.ports.length === count;
+  filter.apply(plan);
+  services.set(WEB.key, { ...WEB, ports: [{ protocol: 'TCP', port: 443 }] });
+  await waitFor(() => world.programmed !== undefined && hasPorts(1)(), { describe: 'the open port' });
+  services.set(WEB.key, { ...WEB });
+  filter.apply(plan);
+  await waitFor(hasPorts(0), { describe: 'the closed port' });
 });

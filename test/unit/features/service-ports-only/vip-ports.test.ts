@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { StaticAddresses } from '../../../../src/daemon/plan/static-addresses.ts';
 import {
+  changesPorts,
   type FilteredVip,
   type FilterInput,
   filteredVips,
@@ -155,4 +156,25 @@ test('the Services of an unchanged VIP are not listed again', async () => {
   const previous = filtered(users, services);
   const calls = await countCalls(() => assert.deepEqual(filtered(users, services, previous), previous));
   assert.ok(calls < 4 * services.length, `${calls} calls`);
+});
+
+test('only the ports, labels and type of a Service with a VIP or with externalIPs can change the filter', () => {
+  const [web, pending] = [service('a/web', 80), service('a/pending', 80)];
+  const guest = { ...pending, externalIps: [A] };
+  const addresses = [{ ip: A, services: [web.key] }];
+  for (const [before, after, expected] of [
+    [[web], [web, pending], false],
+    [[web, pending], [web, service('a/pending', 443)], false],
+    [[web], [{ ...web, conditions: {} }], false],
+    [[web, guest], [web, { ...guest }], false],
+    [[web], [service('a/web', 443)], true],
+    [[web], [{ ...web, labels: { 'service.kubernetes.io/service-proxy-name': 'other' } }], true],
+    [[], [web], true],
+    [[web], [], true],
+    [[web], [web, guest], true],
+    [[web, guest], [web, pending], true],
+    [[web, guest], [web, { ...guest, isHeadless: true }], true],
+    [[web, guest], [web, { ...guest, type: 'ExternalName' }], true],
+  ] as const)
+    assert.equal(changesPorts(before, after, addresses), expected, JSON.stringify([before, after]));
 });
