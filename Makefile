@@ -2,8 +2,9 @@
 #
 #   make demo [ARGS=--keep]    the whole of lbd in a lab of network namespaces
 #   make test-unit [ONLY=pattern]  the unit tests: no root, and only the packages of the build
-#   make test [ONLY=pattern]   unit tests, simulation, contract tests, the binary and the main labs
-#   make test-labs [ONLY=pattern]  the other labs. ONLY selects from the tests of both, by path or else by test name
+#   make test [ONLY=pattern]   unit tests, contract tests, the binary and the main labs
+#   make test-labs [ONLY=pattern]  the other labs, the system tests, the simulation and the model checks.
+#                              ONLY selects from the tests of both, by path or else by test name
 #   make test-all [ONLY=pattern]   both, plus slow labs, emulated machines and a real cluster. It runs only the files that
 #                              have not passed on this source tree; delete build/test-results.jsonl to start afresh
 #   make vm-test [ONLY=file]   only the emulated machines

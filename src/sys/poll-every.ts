@@ -34,6 +34,7 @@ export function pollEvery(intervalS: number, callback: () => unknown): () => voi
     if (polls.size > 0) return;
     clearTimeout(pollTimer);
     pollTimer = undefined;
+    tickCount = 0;
   };
 }
 

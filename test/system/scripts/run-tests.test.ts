@@ -5,7 +5,7 @@ import { cp, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { availableParallelism, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { MAIN_LABS } from '../../../scripts/tests/parts.ts';
+import { MAIN_LABS, MODEL_CHECKS } from '../../../scripts/tests/parts.ts';
 import { ROOT, suiteOf } from '../../../scripts/tests/suites.ts';
 
 const RUNNER = [
@@ -108,7 +108,7 @@ describe('scripts/run-tests.ts', { concurrency: true }, () => {
 
   test('has main labs that exist, and CI runs both parts', () => {
     assert.deepEqual(
-      MAIN_LABS.filter((file) => !existsSync(join(ROOT, file))),
+      [...MAIN_LABS, ...MODEL_CHECKS].filter((file) => !existsSync(join(ROOT, file))),
       [],
     );
     assert.match(readFileSync(join(ROOT, '.ci/run'), 'utf8'), /^make .*\btest test-labs$/m);

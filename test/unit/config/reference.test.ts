@@ -11,6 +11,6 @@ test('configurationPage() shows the type and the default of a key, also a derive
     '| `bfd` | string or boolean | BFD is disabled |',
   ])
     assert.ok(page.includes(`\n${start}`), start);
-  assert.match(page, /\[reference\/ipam-api\.md\]\(\.\.\/reference\/ipam-api\.md\)/);
+  assert.match(page, /\[external-ipam\.md\]\(\.\.\/external-ipam\.md\)/);
   assert.doesNotMatch(page, /\| +\||undefined/);
 });

@@ -139,3 +139,14 @@ test('pollEvery() skips a poll while its previous call is still running', async 
   pass(1_010);
   assert.equal(slow.mock.callCount(), 2);
 });
+
+test('a poll counts its intervals from its own start if all earlier ones have stopped', (t) => {
+  const pass = clockOf(t);
+  const callback = t.mock.fn();
+  for (let round = 0; round < 2; round++) {
+    const stop = pollEvery(2, callback);
+    pass(1_010);
+    stop();
+  }
+  assert.equal(callback.mock.callCount(), 0);
+});

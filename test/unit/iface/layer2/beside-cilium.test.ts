@@ -81,7 +81,9 @@ test('a VIP keeps its old prefix length while the kernel rejects the new one, an
   host.refusals.set(VIP, { errno: 'EINVAL', message: 'refused' });
   withCilium(host).observe().advance(500);
   assert.deepEqual(places(host), [`${VIP}/32`]);
-  assert.deepEqual(host.reports, [{ kind: 'add-failed', ip: VIP, ifIndex: ETH0, reason: 'refused' }]);
+  assert.deepEqual(host.reports, [
+    { kind: 'renew-failed', ip: VIP, ifIndex: ETH0, reason: 'with its new prefix length: refused' },
+  ]);
   host.refusals.clear();
   assert.deepEqual(changes(host.advance(1_000)), ['add /24', 'add /24', 'remove /32']);
 });
