@@ -28,7 +28,7 @@ test('on three healthy hosts no alert finds anything, and every selector and pan
 }, () => {
   // These have series only during an incident or a migration.
   const incidents =
-    /^(?:ALERTS|lbd_member_dead|lbd_member_removed|lbd_bgp_session_wait_seconds|lbd_services|lbd_service_probe_failures|lbd_service_unanswered)$/;
+    /^(?:ALERTS|lbd_member_dead|lbd_member_removed|lbd_bgp_session_wait_seconds|lbd_services|lbd_service_probe_failures|lbd_service_unanswered|lbd_problems_by_code)$/;
   const selectors = new Set(
     QUERIES.flatMap(({ text }) => selectorsOf(text))
       .filter(({ metric }) => !incidents.test(metric))

@@ -12,7 +12,15 @@
  * If a VIP's ports go to different hosts, its ICMP errors are looked up by the quoted port (`port-errors-v4-6`), and its fragmented
  * datagrams are left to datagram-table.ts.
  *
- * `trials-v4` has the ports of connectivity tests, and the chain `here` counts what the owner keeps. The names for IPv6 end in `v6`.
+ * The names in a listing, where those for IPv6 end in `v6`:
+ *
+ *   `nic-2`                                    gets each frame of NIC 2. Those from other `hosts` stay. Those to `addresses-v4` go on
+ *   `v4`                                       looks the Service up in `ports-v4`. `trials-v4` has the ports of connectivity tests
+ *   `connections-0`, `clients-0`               look the host up in `hosts-0`. VIPs with the same hosts share them
+ *   `connection-errors-0`, `client-errors-0`   do the same for `errors-v4`
+ *   `port-errors-v4-6`                         looks an error up by the quoted port of protocol 6 (TCP)
+ *   `reassembly`                               keeps `fragments-v4` for `lbd-datagrams`, if the VIP's ports have different hosts
+ *   `to-10.0.0.12`, `here`                     count what the owner forwards to that host, and what it keeps
  */
 
 import type { IfIndex } from '../../../iface/types.ts';
