@@ -109,7 +109,6 @@ function dueAt({ suppressed, windowStart, lastAt }: RepeatedWarning): Instant {
 }
 
 export function warningsEndedBy(event: EventName): readonly string[] {
-  if (event.endsWith('.recovered')) return [event.replace(/recovered$/, 'failed')];
   const definition: LogEvent | undefined = LOG_EVENTS[event];
   return definition?.ends ?? [];
 }

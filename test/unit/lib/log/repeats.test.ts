@@ -72,6 +72,8 @@ test('warnings about different things, rare warnings and other levels are all wr
 test('an event that ends a warning comes after its summary, and the next such warning is written at once', () => {
   for (const [warning, end, fields] of [
     ['bgp.session.down', 'bgp.session.up', { peer: 'core', reason: 'reset' }],
+    ['state.write-failed', 'state.recovered', { file: 'nodes.json', error: 'ENOSPC' }],
+    ['kube.status-map.failed', 'kube.status-map.recovered', { name: 'a/b', error: 'refused' }],
     ['problem.began', 'problem.ended', { text: 'refused', code: 'api-refuses' }],
   ] as const) {
     const bench = new Bench();
