@@ -256,6 +256,11 @@ export class Layer2Driver {
     this.#dispatch({ kind: 'allocated', ips });
   }
 
+  /** Whether the probe of `confirmAllocated()` waits for the rate limit, or for a reply. */
+  isConfirming(ip: Ip): boolean {
+    return this.#vips.isConfirming(ip);
+  }
+
   /** Whether another machine uses an address that this host is acquiring or has just allocated. */
   isTakenByOther(ip: Ip, options?: { readonly ignoreMembers: boolean }): boolean {
     return this.#vips.isTakenByOther(ip, options);

@@ -212,6 +212,11 @@ export class Layer2Vips {
     return this.#probes.probing.isPresumedFree(ip);
   }
 
+  /** Whether the probe that confirms a newly allocated IP waits for the rate limit, or for a reply. */
+  isConfirming(ip: Ip): boolean {
+    return this.#probes.probing.isConfirming(ip);
+  }
+
   /** Whether another machine answers for a VIP that this host is acquiring or allocating. Cluster members count only for a new VIP. */
   isTakenByOther(ip: Ip, { ignoreMembers = false } = {}): boolean {
     const vip = this.#addressStates.get(ip);

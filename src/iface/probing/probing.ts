@@ -425,7 +425,8 @@ export class Probing {
   }
 
   deadline(): Instant {
-    let confirmAt: Instant = NEVER;
+    const oldestSentAt = this.#sentConfirmations.values().next().value;
+    let confirmAt = oldestSentAt === undefined ? NEVER : after(oldestSentAt, CONFIRMATION_WINDOW_MS);
     for (const [ip, { ifIndex, at }] of this.#queuedConfirmations)
       confirmAt = earliest(confirmAt, latest(at, this.#rateLimiter.readyAt('confirm', ifIndex, ip)));
     return earliest(

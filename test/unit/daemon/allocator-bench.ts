@@ -40,6 +40,8 @@ export class AllocatorBench {
   now = instant(0);
   /** The addresses of new Services that lbd asks for once more. */
   readonly given: Ip[] = [];
+  /** Addresses whose probe is unfinished. */
+  readonly confirming = new Set<Ip>();
   /** Addresses that another machine answers for. */
   readonly taken = new Set<Ip>();
 
@@ -53,6 +55,7 @@ export class AllocatorBench {
       logger,
       now: () => this.now,
       onAllocated: (ips) => void this.given.push(...ips),
+      isConfirming: (ip) => this.confirming.has(ip),
       event: (note) => void this.events.push(note),
       onChange: () => {
         this.changes += 1;

@@ -32,6 +32,7 @@ class AllocatingHost {
       logger: SILENT_LOGGER,
       now: () => instant(0),
       onAllocated: () => {},
+      isConfirming: () => false,
       event: () => {},
       onChange: () => this.#plan(),
       writeStatus: async (write) => {

@@ -25,7 +25,7 @@ export type StatusDeps = CommonDeps & {
   readonly hostPool: Pick<HostPool, 'areHostVips'>;
   readonly prefixPool: Pick<PrefixPool, 'areFromHostParts'>;
   readonly vipModes: Pick<VipModes, 'isRouted'>;
-  readonly layer2Driver: Pick<Layer2Driver, 'confirmAllocated'>;
+  readonly layer2Driver: Pick<Layer2Driver, 'confirmAllocated' | 'isConfirming'>;
 };
 
 export class StatusStage {
@@ -56,6 +56,7 @@ export class StatusStage {
         // Send one more ARP or NDP probe for the new VIPs. Defer it, so that it does not delay the status write's HTTP request.
         if (layer2Ips.length > 0) setImmediate(() => deps.layer2Driver.confirmAllocated(layer2Ips));
       },
+      isConfirming: (ip) => deps.layer2Driver.isConfirming(ip),
       onChange,
     });
   }

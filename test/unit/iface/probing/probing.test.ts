@@ -293,3 +293,14 @@ test('a burst of new Services delays the confirmation probe for a recent result,
     [400],
   );
 });
+
+test('a confirmation probe ends when its reply is overdue, also if nothing else happens', () => {
+  const probing = new Probing();
+  probing.markFree(X, ETH0, T0);
+  const now = after(T0, 600);
+  probing.confirm(X, ETH0, now);
+  probing.advance(now);
+  assert.ok(probing.isConfirming(X));
+  drain(probing, now);
+  assert.ok(!probing.isConfirming(X));
+});

@@ -85,6 +85,22 @@ test('a new Service never returns to a VIP with a conflict, whenever the replies
   }
 });
 
+test('a VIP with a conflict is replaced as long as the rate limit delays its probe', async () => {
+  const ip = '192.0.2.10' as Ip;
+  for (const isDelayed of [true, false]) {
+    const bench = new AllocatorBench()
+      .put(A)
+      .plan()
+      .put(written(A, [ip]));
+    if (isDelayed) bench.confirming.add(ip);
+    await bench.write(0).answer({ kind: 'written' });
+    bench.now = instant(900);
+    bench.plan().plan();
+    bench.taken.add(ip);
+    assert.deepEqual(bench.plan().said(), ['a=192.0.2.10', ...(isDelayed ? ['a=192.0.2.11'] : [])]);
+  }
+});
+
 test('a delayed reconciliation replaces a VIP if noteConflicts() found a conflict while it was new', async () => {
   for (const [foundAtMs, isReplaced] of [
     [50, true],
