@@ -8,8 +8,11 @@ const CPU_ALLOWANCE_MS = 20;
 const BACKOFF_FACTOR = 7;
 /** A burst of more Service changes than this counts as a flood, which makes lbd batch reconciliations. A new Service makes two changes. */
 const FLOOD_BURST_CHANGES = 100;
-/** A sustained rate of Service changes above this counts as a flood, which makes lbd batch reconciliations. */
-const FLOOD_CHANGES_PER_S = 10;
+/**
+ * A sustained rate of Service changes above this counts as a flood, which makes lbd batch reconciliations. It is below what a client with
+ * client-go's default limit of five requests per second causes, also if every second request is for another object.
+ */
+const FLOOD_CHANGES_PER_S = 4;
 /** The minimum interval between reconciliations during a flood of Service changes. */
 const FLOOD_INTERVAL_MS = 500;
 /** A flood of Service changes is over once their rate has stayed below `FLOOD_CHANGES_PER_S` for this long. */

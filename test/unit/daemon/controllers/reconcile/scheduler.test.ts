@@ -73,7 +73,7 @@ test('a reconciliation is for endpoints only if nothing else has changed since t
   assert.deepEqual(kinds, [false]);
 });
 
-test('more than 100 changes of Services at once, or 10 a second, are a flood', () => {
+test('more than 100 changes of Services at once, or 4 a second, are a flood', () => {
   let now = instant(1_000);
   const schedule = new ReconcileScheduler(
     () => {},
@@ -86,7 +86,7 @@ test('more than 100 changes of Services at once, or 10 a second, are a flood', (
   assert.equal(floods(100), false);
   for (let second = 0; second < 10; second++) {
     now = after(now, 1_000);
-    assert.equal(floods(10), false);
+    assert.equal(floods(4), false);
   }
   assert.equal(floods(1), true);
   now = after(now, 1_000);
