@@ -10,7 +10,7 @@ import type { Vip } from './traffic.ts';
 export type Timing = {
   /** Lines of `[gossip]`. */
   readonly timers: string;
-  /** Three intervals must be longer than a start of lbd beside the lab's traffic, which takes up to a second. */
+  /** After a crash, standbys wait two intervals for lbd. Its start beside the lab's traffic takes up to 3 s on a busy machine. */
   readonly bfd: string;
   /** Traffic flows for this long before the fault. New processes use all CPU time at first, which fast timers take for a second fault. */
   readonly warmUpMs: number;
@@ -39,7 +39,7 @@ export const TIMINGS = {
   },
   patient: {
     timers: PATIENT_TIMERS,
-    bfd: '1s',
+    bfd: '2s',
     warmUpMs: 0,
     graceMs: 15_000,
     marginMs: 8_000,

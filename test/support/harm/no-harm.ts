@@ -7,7 +7,7 @@ import { nameOfPair, type Pair, runPair } from './pairs.ts';
 import { NO_MATRIX, runCase } from './run-case.ts';
 import { findingText, judge, lossesText } from './verdict.ts';
 
-/** Unless a fault `isHarmless`, clients must lose something with the reactions off. Otherwise a broken lab would pass. */
+/** Unless a fault `isHarmless`, clients must lose something with the reactions off. Otherwise a broken lab would pass. If it is, the defaults must lose nothing. */
 type Sample = Case & { readonly isHarmless?: true };
 
 /** Defines a test for each case of the fault matrix, with patient timers. */
@@ -25,7 +25,8 @@ export function testNoHarm(samples: readonly Sample[]): void {
         const { slowRecoveries, probing } = comparison;
         const problems = [...worse.map(findingText), ...slowRecoveries, ...probing.falseAlarms];
         assert.equal(problems.length, 0, [...report, ...problems].join('\n'));
-        if (!sample.isHarmless) assert.notEqual(off, 'none', 'the fault had no effect');
+        if (sample.isHarmless) assert.equal(defaults, 'none');
+        else assert.notEqual(off, 'none', 'the fault had no effect');
       });
   });
 }

@@ -97,6 +97,16 @@ export const TRADE_OFFS: readonly TradeOff[] = [
       harm === 'reset',
   },
   {
+    name: 'standbys step in before a crashed lbd is back',
+    manual: 'docs/high-availability.md#trade-offs',
+    covers: ({ harm, role, traffic }, { topology, fault }) =>
+      topology === 'routed' &&
+      fault === 'lbd-crashes' &&
+      role === 'owner' &&
+      traffic === 'udp' &&
+      harm === 'reset',
+  },
+  {
     name: 'the preferred node has all connections, and cannot serve them',
     manual: 'docs/high-availability.md#trade-offs',
     covers: ({ role, service }, { topology, fault }) =>
