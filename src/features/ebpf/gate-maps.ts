@@ -135,7 +135,7 @@ export function decodeConnection(value: Uint8Array) {
 }
 
 export type VipPlace = {
-  /** The VIP is on a NIC of this host. */
+  /** The VIP is on a NIC of this host, and is not new. So it may have connections that the gate has not seen. */
   readonly isHeld: boolean;
   readonly owner?: 'self' | 'other' | undefined;
   /** When the VIP last moved here, in seconds since the boot. `owner` misses that if it moves twice between two updates. */

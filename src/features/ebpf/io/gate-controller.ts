@@ -84,6 +84,10 @@ export class GateController implements Controller, Gate {
   #redirectsSent = Promise.resolve();
   /** When each VIP of the plan last moved here, in seconds since the boot. */
   #arrivals = new Map<Ip, number>();
+  /** All VIPs, when `#wanted.tracked` was computed. Undefined until the Services are listed. */
+  #plannedVips: ReadonlySet<Ip> | undefined;
+  /** The same for the last request that the helper has answered. Any other VIP is new. */
+  #deliveredVips: ReadonlySet<Ip> | undefined;
   #omitted: ReadonlySet<ServiceKey> = new Set();
   #report: HelperReport | undefined;
   /** It outlasts the helper that has reported it. */
@@ -325,7 +329,9 @@ export class GateController implements Controller, Gate {
     const count = countedVips ?? (isWanted(view) ? undefined : []);
     // While the gate is detaching, no further connection may come to depend on it.
     const redirects = isWanted(view) ? this.#wanted.redirects : [];
+    const plannedVips = this.#plannedVips;
     const report = await helper.request({ ...this.#wanted, nics, count, redirects });
+    this.#deliveredVips = plannedVips;
     // Redirects begin only once the gate is published as active, so the tables are there in time.
     await this.#guardTables.set(report.nics.length > 0 || undefined);
     const hasAgentChanged = !isDeepStrictEqual(report.agent, this.#report?.agent);
@@ -352,6 +358,7 @@ export class GateController implements Controller, Gate {
     const { services, omitted } = await runInSlices(planTracking(input));
     if (!isSameSet(omitted, this.#omitted)) this.#omitted = omitted;
     const vips = new Set(addresses.map(({ ip }) => ip));
+    this.#plannedVips = isComplete ? vips : undefined;
     this.#arrivals = new Map(this.#arrivals.entries().filter(([vip]) => vips.has(vip)));
     if (JSON.stringify({ services, isComplete }) === JSON.stringify(this.#wanted.tracked)) return;
     this.#wanted = { ...this.#wanted, tracked: { services, isComplete } };
@@ -359,16 +366,19 @@ export class GateController implements Controller, Gate {
   }
 
   #placeOf(vip: Ip): VipPlace {
-    const { election, isHeld, currentConfig } = this.#options;
+    const { election, currentConfig } = this.#options;
+    // A new VIP often reaches the NIC before its ports reach the gate. It still has no connections that are older than their entries.
+    const isHeld = this.#options.isHeld(vip) && this.#deliveredVips?.has(vip) !== false;
     const owner = election()?.ownership.claims().get(vip)?.owner;
-    if (owner === undefined) return { isHeld: isHeld(vip) };
-    return { isHeld: isHeld(vip), owner: owner === currentConfig().host.name ? 'self' : 'other' };
+    if (owner === undefined) return { isHeld };
+    return { isHeld, owner: owner === currentConfig().host.name ? 'self' : 'other' };
   }
 
   async #release(): Promise<void> {
     this.#options.helper.release();
     this.#report = undefined;
     this.#wanted = { redirects: [] };
+    this.#plannedVips = this.#deliveredVips = undefined;
     this.#arrivals.clear();
     this.#failures.count = 0;
     await this.#guardTables.set(undefined);
@@ -376,6 +386,7 @@ export class GateController implements Controller, Gate {
   }
 
   #recordFailure(reason: string): void {
+    this.#deliveredVips = undefined;
     this.#failures = { count: this.#failures.count + 1, reason, atMs: this.#options.now() };
     if (this.#failures.count < MAX_FAILURES) this.#queue.scheduleNow();
     else this.#publish();

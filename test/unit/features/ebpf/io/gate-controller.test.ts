@@ -9,6 +9,7 @@ import {
   RETRY_AFTER_MS,
 } from '../../../../../src/features/ebpf/io/gate-controller.ts';
 import type { HelperReport, HelperRequest } from '../../../../../src/features/ebpf/protocol.ts';
+import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { DEFAULT_AGENT_SETTINGS } from '../../../../support/stand-ins/cilium-agent.ts';
@@ -343,3 +344,15 @@ for (const isEnabled of [true, false])
     for (let count = 0; count < 3; count++) assert.equal(gate.exemptionOf(VIP), undefined);
     assert.equal(reads.accessCount(), isEnabled ? 1 : 0);
   });
+
+test('a new VIP has no connections that are older than its ports in the gate, even if the host holds it first', async (t) => {
+  const { gate, requests, change } = await running(t);
+  const heldAfter = async (...ips: readonly string[]) => {
+    const addresses = ips.map((ip) => ({ ip: ip as Ip, services: [WEB.key] }));
+    gate.apply(buildVipPlan({ addresses }));
+    await change();
+    return requests.at(-1)?.tracked?.services.map(({ isHeld }) => isHeld);
+  };
+  assert.deepEqual(await heldAfter(VIP, '192.0.2.77'), [true, false]);
+  assert.deepEqual(await heldAfter(VIP, '192.0.2.77', '192.0.2.78'), [true, true, false]);
+});
