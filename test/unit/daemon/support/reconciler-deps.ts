@@ -54,6 +54,7 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
       state: () => 'absent',
       statuses: () => [],
       confirmAllocated: () => {},
+      isConfirming: () => false,
       availabilityOf: () => ({ kind: 'usable' }),
       isTakenByOther: () => false,
       isStillServed: () => false,
