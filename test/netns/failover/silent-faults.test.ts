@@ -120,7 +120,7 @@ describe('a node with a silent fault tests itself', { skip: SKIP }, () => {
   async function failOverToBrokenNode(context: TestContext, pods: readonly number[]): Promise<Cluster> {
     const cluster = await Cluster.start({ hosts: 3 });
     context.after(() => cluster.close());
-    const [h1, , h3] = cluster.hosts as [LabHost, LabHost, LabHost];
+    const [h1, h2, h3] = cluster.hosts as [LabHost, LabHost, LabHost];
     await (await Nodes.start(cluster.hosts)).serve({ [VIPS.near]: 'Cluster' });
     await cluster.createNodes();
     await cluster.labelNode(h1, { first: 'yes' });
@@ -138,6 +138,11 @@ describe('a node with a silent fault tests itself', { skip: SKIP }, () => {
     });
     await untilState(cluster, h3, 'proven');
     await waitFor(async () => (await cluster.ownerOf(VIPS.near)) === h1, { describe: 'the VIP on h1' });
+    // If both remaining hosts begin the takeover, h2 wins it, and the VIP never reaches the broken node.
+    await cluster.drain(h2);
+    await cluster.lbd(h3).waitForStatus(({ election }) => election?.members.some(({ drained }) => drained), {
+      describe: 'h3 to know of the drain',
+    });
     // A failed request to the API server makes h3 repeat its test, and the fault would no longer be silent.
     await waitForNoProblem(cluster.lbd(h3), 'lease-failed');
     for (const host of cluster.others(h1))
@@ -146,6 +151,8 @@ describe('a node with a silent fault tests itself', { skip: SKIP }, () => {
       });
     await cluster.lab.segment().drop({ from: h3, match: 'ip daddr 10.244.0.0/16' });
     await h1.powerOff();
+    await cluster.lbd(h3).waitForLog('address.held', { ip: VIPS.near });
+    await cluster.undrain(h2);
     return cluster;
   }
 
